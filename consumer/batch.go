@@ -260,7 +260,8 @@ func (j *batchDeliveryJob) AnnotateSettlement(settlement queue.Settlement) queue
 	switch {
 	// A message that is nacked only because it follows another of its group or key needs no delay of its own.
 	case settlement.Disposition != queue.Nacked, j.NackedBehindLaneHead():
-	// The message has run, has failed or must wait. Before its last four deliveries, it waits as long as in an outage.
+	// The message has run, has failed or must wait. Before each of its last four deliveries, it waits at least as long
+	// as in an outage.
 	case settlement.Delay > 0 || j.HandlerStarted() || j.Event.Err != nil:
 		settlement.Delay = j.ReceiveBudget().BatchFailureDelay(settlement.Delay)
 	// The batch had no time to start it. The messages of a FIFO group are not staggered, because they return in order.

@@ -21,6 +21,9 @@ import (
 // A canary is a test message that shows whether attributes such as the idempotency key survive the way from a producer
 // to a worker. Its body repeats the values that were sent as attributes. The worker calls no handler for it. It
 // compares the two, and writes a report to the store, where the sender (package canary) polls for it.
+//
+// An attribute passes as Equal, or as Unused if the worker does not need it. Ignored does not pass: the producer sends
+// the attribute, but the worker does not read it.
 
 // A storedCanaryResult is the result of a canary. Package canary reads it from the store.
 type storedCanaryResult struct {
@@ -45,7 +48,7 @@ func (c *Consumer) canaryRoute(sent canarymsg.Body) *route {
 // Claim claims the record that will hold the report. A worker that does not serve the canary's operation uses a
 // separate record. Otherwise, in a fan-out, its report could take the place of the right worker's.
 func (c *receivedCanary) Claim(ctx context.Context) (engine.ClaimResult, error) {
-	eng, err := canarymsg.NewEngine(c.cfg.Store)
+	eng, err := canarymsg.NewEngine(c.cfg.Store) // Unlike the route's engine, it never alerts an operator.
 	if err != nil {
 		return engine.ClaimResult{}, err
 	}
@@ -66,7 +69,7 @@ func (c *receivedCanary) RecordResult(d *worker.Delivery, claim engine.ClaimResu
 	if claim.Outcome == outcome.Replay { // An earlier delivery has already stored the report.
 		return queue.Settlement{Disposition: queue.Acked}, nil
 	}
-	if claim.Operation == nil {
+	if claim.Operation == nil { // The claim was not granted.
 		return worker.Nack(retrypolicy.JitteredAtLeast(claim.RetryAfter)),
 			errors.New("a copy of the canary is being handled")
 	}

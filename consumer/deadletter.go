@@ -52,7 +52,7 @@ func redriveAdvice(reason string, h dlqmeta.OperationHistory) string {
 		return next
 	case reason == deadletter.Exhausted:
 		next = "redrive the message to go on with the rest"
-	// The provider has rejected the rest, and no step has an unknown outcome. A redrive would be rejected again.
+	// The rest has met a permanent error, and no step has an unknown outcome. A redrive would meet that error again.
 	case reason == deadletter.Permanent && h.StepInDoubt == "":
 		next = "finish or reverse the operation by hand, then resolve the record"
 	}

@@ -29,7 +29,8 @@ func (j *deliveryJob) settlementWhenUnclaimed(claim *engine.ClaimResult) (settle
 	case result == engine.MessageCompleted:
 		settlement.Disposition = queue.Acked
 	// The body differs from the key's first request only by added null fields, as after a producer's upgrade. It is the
-	// same work, so warn the operator not to resend it under a new key.
+	// same work, so warn the operator not to resend it under a new key. With FingerprintInput, requests are compared
+	// by data that the application picks, not by their bodies.
 	case result == engine.MessageKeyReuse && j.route.cfg.FingerprintInput == nil && claim.DiffersOnlyByNulls(j.request):
 		settlement = deadLetterSettlement(deadletter.KeyReuse, dlqmeta.OnlyNullsAddedAdvice)
 	case result.ShouldDeadLetter():
@@ -45,7 +46,7 @@ func (j *deliveryJob) settlementWhenUnclaimed(claim *engine.ClaimResult) (settle
 		ran := j.route.engine.Now().Sub(rec.Lease.ClaimedAt)
 		settlement = worker.Nack(retrypolicy.InProgressDelay(claim.RetryAfter, ran, j.Message.ReceiveCount,
 			rec.Retry.Attempt))
-	default:
+	default: // The claim was rejected for another reason. Trying again is always safe.
 		settlement = worker.Nack(j.route.backoff().DelayAfterFailure(max(rec.Retry.Attempt, 1)))
 	}
 	settlement.Attempts = rec.Retry.Attempt
@@ -146,6 +147,7 @@ func (j *deliveryJob) sendOutbox(rec store.Record) (settlement queue.Settlement)
 	e, cfg := &j.Event, &j.route.cfg
 	j.StartCall(ctx)
 	defer j.EndCall()
+	// Replayed means that an earlier delivery ran the handler. Its messages then go one by one, to learn which fail.
 	_, err := j.route.engine.SendOutbox(ctx, rec, e.Replayed)
 	if err == nil {
 		e.OutboxSent = rec.Outbox.Count
@@ -179,7 +181,7 @@ func (j *deliveryJob) sendOutboxAfterShutdown(s worker.HandlerStopSignals, r *en
 	default:
 		return
 	}
-	if r.Err != nil || j.route.cfg.Dedupe.Sender == nil { // With r.Err, the outcome was not recorded.
+	if r.Err != nil || j.route.cfg.Dedupe.Sender == nil { // With r.Err, the outcome may not be recorded.
 		return
 	}
 	ctx, cancel := retry.DetachWithTimeout(s.Context, sendTimeout)
@@ -187,7 +189,7 @@ func (j *deliveryJob) sendOutboxAfterShutdown(s worker.HandlerStopSignals, r *en
 	backoff := retry.Backoff{Base: 200 * time.Millisecond, Max: 5 * time.Second}
 	_, err := j.route.engine.SendOutbox(ctx, r.Record, false)
 	for err != nil && retry.Sleep(ctx, backoff.Next()) {
-		_, err = j.route.engine.SendOutbox(ctx, r.Record, true)
+		_, err = j.route.engine.SendOutbox(ctx, r.Record, true) // one by one, to learn which fail
 	}
 	if err != nil {
 		j.route.log.WarnContext(ctx, unsentWarning,

@@ -46,6 +46,7 @@ func (w *Worker) startCrashableWorker(
 	cfg consumer.Config, records store.Store, o *Outcome,
 ) (p *crashableWorker, err error) {
 	p = &crashableWorker{Store: records, w: w, outcome: o}
+	// The config is the program's own, so replace or drop the parts that may point at production.
 	cfg.Source = settlementRecordingSource{&p.settlement}
 	cfg.Store = p
 	cfg.Logger = slog.New(slog.NewTextHandler(p, nil))
@@ -84,7 +85,7 @@ func (w *crashableWorker) deliver(ctx context.Context, m queue.Message) (e consu
 func (w *crashableWorker) CompareAndSwap(
 	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
-	ctx = contextWithoutHTTPTrace{ctx}
+	ctx = contextWithoutHTTPTrace{ctx} // Otherwise a request to DynamoDB would count as one of the handler's.
 	w.operation.Store(&key.Operation)
 	old, err := w.Load(context.WithoutCancel(ctx), key) // A write passes its points even if its context has ended.
 	if err != nil {
@@ -228,7 +229,8 @@ func (c *faultInjectingContext) onContextCheck() {
 	c.maybeCrash("at check %d of its context", &c.checks)
 }
 
-// maybeCrash passes the next point of one kind, and reports whether the process has crashed there.
+// maybeCrash passes the next point of one kind, and reports whether the process has crashed there. These points depend
+// on the user's libraries, so a rerun may miss one (nondeterministic).
 func (c *faultInjectingContext) maybeCrash(format string, passed *atomic.Int32) bool {
 	select {
 	case <-c.returned:
@@ -269,6 +271,7 @@ func (w *crashableWorker) watchRequests(ctx context.Context, step string) (_ con
 	return countRequests(ctx, &own), func() {
 		// The handler's count includes the step's requests. It is read first, because it is raised last.
 		all := w.httpRequests.Load() - before
+		// Requests that the handler has marked as read-only cannot pay, so they are excused.
 		readOnly := int64(retryguard.FromContext(ctx).Counts().ReadOnly)
 		if own.Load() == 0 && all > readOnly {
 			w.handlerBug.Store(new(fmt.Errorf("the step %s made its HTTP request with the handler's context, "+

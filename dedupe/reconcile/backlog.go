@@ -51,6 +51,7 @@ func (b Backlog) Fresh() bool { return !b.ListedAt.IsZero() && time.Since(b.List
 
 // Backlog returns the latest backlog. For the result of [Join], it is the sum of all operations.
 func (r *Reconciler) Backlog() Backlog {
+	// Each operation's reconciler holds the same counts of all operations, so any of them will do.
 	lists := cmp.Or(r.firstOperationReconciler().lastListCount.Load(), &backlogFromLists{})
 	scan := cmp.Or(r.firstOperationReconciler().lastScanCount.Load(), &backlogFromScan{})
 	b := Backlog{ListedAt: lists.EndedAt, ScannedAt: scan.EndedAt}
@@ -93,6 +94,7 @@ func (r *Reconciler) setBacklogFromList(last backlogFromLists) {
 	if last.EndedAt.IsZero() {
 		return
 	}
+	// The time is from the clock that stamps the records (the engine's), but Fresh compares it with time.Now.
 	last.EndedAt = toLocalClock(r.firstOperationReconciler().engine, last.EndedAt)
 	for _, res := range r.resolvers {
 		res.lastListCount.Store(&last)

@@ -100,6 +100,8 @@ func (pc *passCoordinator) run(ctx, workCtx context.Context) {
 	}
 }
 
+// setFollowing tells each operation's reconciler whether another process leads. A follower whose lookups keep failing
+// lets the leader retry them first.
 func (pc *passCoordinator) setFollowing(following bool) {
 	for _, r := range pc.resolvers {
 		r.isFollower.Store(following)

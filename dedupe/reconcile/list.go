@@ -25,9 +25,9 @@ import (
 //
 // Nothing new starts after ctx has ended. Lookups that have started run on workCtx, which ends later.
 
-// A record is "listed" while it is on one of the lists, and its Attention.At says since when. A list returns only a few
-// fields, so learning more costs a read of the whole record: a load. Each listed record that counts as NeedsOperator
-// ("left to operators") is meant to page somebody.
+// A record is "listed" while it is on one of the lists, and its Attention.At says since when, though a failed retry can
+// reset that. A list returns only a few fields, so learning more costs a read of the whole record: a load. Each listed
+// record that counts as NeedsOperator ("left to operators") is meant to page somebody.
 //
 // The pass serves Reconciler.Run, which polls forever, and Reconciler.RunOnce, a scheduled job that may have a
 // deadline. resolvers holds one operationReconciler for each operation name that they serve, such as "refund".

@@ -28,7 +28,8 @@ import (
 //
 // Any number of reconcilers may share a table. Each of them keeps these invariants:
 //
-//   - It runs a lookup only after the maxLatency of [Lookup], and only for a record that it has reserved with a write.
+//   - It runs a lookup only once a request in flight would show at the provider (the maxLatency of [Lookup]), and only
+//     for a record that it has reserved with a write.
 //   - It writes a resolution only if the record has not changed since that write.
 //   - A lookup function's error, panic or timeout is never taken for "not found".
 //   - The store alone decides. A reconciler's memory only saves reads and repeated reports, so its process may die at
@@ -40,11 +41,14 @@ type Reconciler struct {
 	resolvers []*operationReconciler
 }
 
+// opaqueLookupIfDueFunc lets a message that finds its outcome unknown trigger the lookup at once. The wrapper keeps
+// that function out of the public API.
 type opaqueLookupIfDueFunc = engine.Opaque[engine.LookupIfDueFunc]
 
 // New builds a reconciler, for operations that no consumer serves. Its error lists every wrong setting.
 //
-// Pass the recovery that the operation runs under. Unless that is [Lookup] or [Void], the reconciler runs no lookups.
+// Pass the recovery that the operation runs under. The reconciler runs lookups only under [Lookup], or [Void], which
+// first makes the provider block the key.
 // It still lists operations with expired leases for operators, and sends unsent messages.
 //
 // A reconciler with lookup functions needs a client with a ReconcileGroup: see [dedupe.Config]. Use the client of the
@@ -60,6 +64,7 @@ func New(client *dedupe.Client, operation string, recovery dedupe.Recovery, cfg 
 		`ReconcileGroup is empty, so the reconciler could look up another service's payments; `+
 			`set dedupe.Config.ReconcileGroup, such as "checkout-api", in every process that shares these lookups`)
 	p.AddIf(operation == "", "the operation has no name: give the one that its consumers have")
+	// false skips the check for transactional handlers, because a reconciler runs no handler.
 	if err := errors.Join(append(p, plan.Validate(false))...); err != nil {
 		return nil, fmt.Errorf("reconcile: the reconciler cannot be built: %w", err)
 	}

@@ -35,8 +35,8 @@ type operationReconciler struct {
 	// These do not change after New.
 	engine         *engine.Engine
 	operation      string
-	reconcileGroup string
-	lookups        *stepLookupSet // without steps if the recovery runs no lookups
+	reconcileGroup string         // its queue or service; another group's records may concern another provider
+	lookups        *stepLookupSet // by step (provider call); empty if the recovery runs no lookups
 	cfg            Config
 	tuning         engine.Timeouts
 	// atLeastOnce says that this is the operation's recovery. Under any other, each record that is out of attempts
@@ -45,7 +45,7 @@ type operationReconciler struct {
 
 	// Each of these guards itself. The resolver has no lock of its own, and holds none during a call.
 	queue           *delayQueue
-	seenFacts       seenMarkerSet // what loads have shown, such as which records are left to others
+	seenFacts       seenMarkerSet // saves loading a record at each poll, such as one that it cannot resolve
 	reportedFacts   seenMarkerSet // records reported as given up or unusable
 	lookupsInFlight keySet        // of lookups that have not returned
 	workerSlots     chan struct{} // one for each record that is worked on
@@ -54,7 +54,7 @@ type operationReconciler struct {
 	failedLookups   atomic.Int64                     // in a row
 	failedSends     atomic.Int64                     // in a row
 	isFollower      atomic.Bool                      // another process is the leader, which polls and scans
-	lastListCount   atomic.Pointer[backlogFromLists] // for Backlog, with EndedAt on this machine's clock
+	lastListCount   atomic.Pointer[backlogFromLists] // records in the polled indexes; EndedAt is on our clock
 	lastScanCount   atomic.Pointer[backlogFromScan]
 	outbox          *outboxRetrier
 }

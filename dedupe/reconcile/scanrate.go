@@ -26,7 +26,7 @@ const (
 type scanRateLimits struct {
 	parallel  int     // pages in flight
 	pageSize  int     // records
-	burstRate float64 // records per second, in RunOnce
+	burstRate float64 // records per second, up to which a scheduled run (RunOnce) makes up for its pauses
 }
 
 func (p *tableScanPass) limits() scanRateLimits {
@@ -137,6 +137,7 @@ func (p *tableScanPass) refreshTableSize(ctx context.Context) {
 		if estimate == nil {
 			return nil
 		}
+		// If ctx comes from a payment, it blocks repeated HTTP requests. The store's own are exempt.
 		size, err := estimate(retryguard.WithoutGuard(ctx))
 		if err == nil {
 			p.size = size

@@ -106,9 +106,9 @@ func (a *OperatorAdvice) suggestNewKey(rec store.Record) {
 func (a *OperatorAdvice) explainUnknown(rec store.Record, now time.Time) {
 	a.addText("Nobody knows whether "+describeEffectInDoubt(rec)+" took effect.", describePartialCompletion(rec))
 	a.explainWhoResolves(rec, now)
-	// The state unknown is about the latest attempt, and MayHaveEffect about an earlier one, so both together mean that
-	// a retry ran. The exception is a record that became unknown because its retry was refused: the provider might not
-	// have recognized the repeat.
+	// The state unknown is about the latest attempt, and MayHaveEffect about an earlier one, so both together usually
+	// mean that a retry ran. Leave out a record that became unknown because its retry was refused: the provider might
+	// not have recognized the repeat. A stalled owner's late report can also cause both without a retry.
 	if rec.MayHaveEffect() && !rules.ProviderMayNotDedupe(&rec) {
 		a.addText("A retry was allowed before, and it ran again. The earlier attempt may still take effect.")
 	}
@@ -186,8 +186,8 @@ func (a *OperatorAdvice) explainHandlerChanged(rec store.Record) {
 		a.adviseProviderCheck(rec)
 		return
 	}
-	// A plain handler may or may not call those steps, so the operator can confirm that it does. The other rejected
-	// kind, a consumer.Job, has no steps and would repeat their work.
+	// A plain handler is one whose recovery does not require steps. It may still call them, which the operator can
+	// confirm. The other rejected kind, a consumer.Job, has no steps and would repeat their work.
 	if rules.WasPlainHandlerRejected(&rec) {
 		a.addSuggestedAction(ActionAllowRetry, "The deployed handler still calls the same steps",
 			describeRetryConsequence(rec))
@@ -197,6 +197,8 @@ func (a *OperatorAdvice) explainHandlerChanged(rec store.Record) {
 	a.suggestCompletion(rec)
 }
 
+// describeNextRun says when a retryable record runs again. The causes below are for records that are flagged for
+// attention: CauseRetrying still makes progress, but under CauseRetryable its message may never come.
 func describeNextRun(rec store.Record, cause WaitCause) []string {
 	switch {
 	// An operator has created this record, so it has no first request to compare a body with.
@@ -265,6 +267,7 @@ func (a *OperatorAdvice) explainTerminated(rec store.Record) {
 
 func (a *OperatorAdvice) explainCompleted(rec store.Record) {
 	// The record belongs to a producer's transactional outbox, where "completed" means only that messages were stored.
+	// A worker that shares the producer's operation name and key would collide with this record.
 	if rec.Role == store.RoleProduce {
 		a.addText("SendTx wrote this record to store messages. It does not say whether a worker has run them.",
 			"To see that, look up each message's key under the worker's operation name.",

@@ -21,7 +21,8 @@ import (
 //
 // A worker that dead-letters a message attaches a reason, and an identity that names the record. If SQS moved the
 // message itself, the key must be guessed from its attributes. A missing record does not prove that nothing ran,
-// because records expire after the deduplication window, by default 29 days.
+// because records expire after the deduplication window, by default 29 days. The identity's RunDeadline says from when
+// on that may have happened.
 
 // A PredictedRedriveOutcome is what would happen to a dead letter if it were moved back to its queue.
 type PredictedRedriveOutcome uint8
@@ -73,7 +74,8 @@ func (l DeadLetter) NeedsWarning() bool { return l.CanPayAgain && !l.NoEffect }
 func (l DeadLetter) LacksOperationName() bool { return l.Record.Key.Operation == "" }
 
 // PreviewRedrive says what the worker would do with a dead letter. It usually costs one read, and writes nothing.
-// It never looks at the body, which only the worker can decode and compare. Of s it uses Scope and Routing.
+// It never looks at the body, which only the worker can decode and compare. It reads no record outside s.Scope, and
+// uses s.Routing to find the operation of a dead letter without an identity.
 func (c *Client) PreviewRedrive(ctx context.Context, s DeadLetterFilter, m *queue.Message) (l DeadLetter, err error) {
 	locator, now := newDeadLetterRecordLocator(s, m), c.engine().Now()
 	l.Message = m
@@ -128,12 +130,13 @@ func (l DeadLetter) predictRedriveOutcome(
 		return RedriveInvalid, "SendTx has this worker's operation name; keep this message, and follow " +
 			dlqmeta.SharedNameDocLink
 	case rec.Role != store.RolePerform && rec.State == store.StateCompleted && !l.CanPayAgain:
-		// An HTTP route with the worker's operation name wrote this record. It stops the message again, unless the
-		// worker has another name by now.
+		// Workers write RolePerform, so an HTTP route with the worker's operation name wrote this record. It stops the
+		// message again, unless the worker has another name by now.
 		return RedriveInvalid, dlqmeta.RedriveAdvice(deadletter.OperationNameShared) +
 			"; only if the worker has never run an operation, rename the worker instead, and redrive with --invalid"
 	case rec.Role != store.RolePerform, rec.State == store.StateAbsent && reason == deadletter.OperationNameShared:
-		// The dead letter also stays after the route's record has expired, because it may have run under its new key.
+		// The same clash of names, but no completed record is sure to stop the message. The advice for a route is to
+		// resend it under a new key. If somebody has, a redrive could run it twice once the record has expired.
 		return RedriveBlocked, dlqmeta.RedriveAdvice(deadletter.OperationNameShared)
 	case rec.State == store.StateAbsent && isTerminalReason(reason): // It stays ended after its record has expired.
 		return RedriveBlocked, "it had ended, and its record is gone or the operation has another name; " +
@@ -147,6 +150,7 @@ func (l DeadLetter) predictRedriveOutcome(
 		// needs its own advice, because sending it under a new key would repeat the effect.
 		return RedriveInvalid, dlqmeta.OnlyNullsAddedAdvice
 	case l.isKafkaTombstone() && (reason == deadletter.MissingKey || reason == deadletter.MalformedBody):
+		// The worker has rejected the tombstone. Hint is the Kafka source's advice on how to accept one.
 		return RedriveInvalid, l.Message.Hint + "; then redrive with --invalid"
 	case isInvalidMessageReason(reason), reason == deadletter.KeyReuse && rec.Fingerprint != "":
 		// The worker would reject it again. For a reused key, that holds only while a record has the first request's
@@ -205,7 +209,7 @@ func redriveOutcomeOf(reason string, rec store.Record, risky bool) (PredictedRed
 	case rec.State == store.StateUnknown:
 		return RedriveBlocked, "nobody knows whether " + describeEffectInDoubt(rec) + " took effect: " +
 			dlqmeta.RedriveAdvice(deadletter.OutcomePending)
-	case rec.State == store.StateTerminated:
+	case rec.State == store.StateTerminated: // It was ended for good, whether or not it took effect.
 		return RedriveBlocked, "it is terminated (" + dlqmeta.TerminationReason(&rec) + "): " +
 			dlqmeta.RedriveAdvice(deadletter.Terminated)
 	case rules.IsGivenUp(&rec):

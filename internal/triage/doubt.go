@@ -21,7 +21,8 @@ import (
 //   - StateUnknown: an attempt may have taken effect, and no retry runs until somebody resolves that.
 //   - MayHaveEffect: an earlier attempt may have had an effect beyond the completed steps (the field Doubt is set).
 //     This can hold while retries go on, as after a timeout under SameKey.
-//   - InDoubt: the state is unknown, or MayHaveEffect holds and this is not a job without steps under AtLeastOnce.
+//   - InDoubt: the state is unknown, or MayHaveEffect holds and a repeat is not harmless. Harmless means AtLeastOnce,
+//     any handler but a consumer.Call, no recorded step, and no attempt that relies on a downstream key.
 //   - Partial: a step has taken effect, but the operation is not completed.
 //   - Terminal: the operation is completed, failed or terminated.
 
@@ -66,7 +67,8 @@ func redriveCanPayAgain(rec store.Record, now time.Time) bool {
 }
 
 // NeedsProviderCheck reports whether somebody must still ask the provider about a retryable record. DoubtResolved means
-// that a reconciler or an operator has already found no effect, and that no attempt has run since.
+// that a reconciler or an operator has allowed a retry, and that no attempt has run since. It does not rule out an
+// effect: a delayed request can still pay, and an operator's override sets it without a finding.
 func NeedsProviderCheck(rec store.Record) bool {
 	return rec.State == store.StateRetryable && UnsafeToRepeat(rec) && rec.Doubt != store.DoubtResolved
 }

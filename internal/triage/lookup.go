@@ -95,7 +95,7 @@ func (a *OperatorAdvice) explainTakeover(rec store.Record, now time.Time) {
 	case awaitsLookup(rec, now):
 		a.addText("It waits for " + describeLookupFunc(rec) + ".")
 		a.explainRenamedReconcileGroup(rec)
-	// No lookup will resolve it, but a redelivery can take it over.
+	// No lookup will resolve it, but a redelivery moves it on. Unless a rerun is safe, that only makes it unknown.
 	case IsFromQueue(rec):
 		a.addText("Its reconcile group is “"+rec.Recovery.ReconcileGroup+"”.", textSendToNewQueue,
 			"Do so only if the new worker uses the same provider.")

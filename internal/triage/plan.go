@@ -63,7 +63,7 @@ func (c *Client) PlanDecision(rec store.Record, dec Decision) (DecisionPlan, err
 		p.Consequence = describeRetryConsequence(rec)
 		p.Warning = retryWarning(rec)
 		// The operation has ended, or has no possible effect to resolve. Its message may then be acked or
-		// dead-lettered, and allowing a retry sends none.
+		// dead-lettered, and allowing a retry sends none. So the operator must name who sends it again.
 		p.NeedsResendBy = isOutcomeKnown(rec)
 		p.MaxRedeliveryDelay = estimateRedeliveryDelay(rec, c.engine().Now())
 	case ActionTerminate:
@@ -160,7 +160,9 @@ func describeRetryConsequence(rec store.Record) string {
 	if rec.Partial() {
 		text += " Completed steps don't run again."
 	}
-	if rec.Imported { // See rules.IsRequestTooOld.
+	// A request older than the retention period (window) may have been paid under a record that expired before an
+	// operator imported this one.
+	if rec.Imported {
 		text += " One that was older than the window when this record was made does not run."
 	}
 	return text

@@ -61,7 +61,8 @@ type RedriveOptions struct {
 }
 
 // ShouldRedrive reports whether a redrive sends the dead letter back. It does if the preview expects the worker to run
-// it, or to skip it as a duplicate. One that the worker would reject again (RedriveInvalid) goes only on request.
+// it, or to skip it as a duplicate. One with RedriveInvalid goes only on request: the worker may reject it again, or
+// may run a lookup, which is safe only at the same provider.
 func (l DeadLetter) ShouldRedrive(opts RedriveOptions) bool {
 	return l.Outcome == RedriveRuns || l.Outcome == RedriveDuplicate ||
 		l.Outcome == RedriveInvalid && opts.IncludeInvalid

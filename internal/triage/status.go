@@ -57,10 +57,10 @@ func waitCauseOf(rec store.Record, r rules.Rules, now time.Time) WaitCause {
 	// outage of the provider, or its next automatic retry is not overdue.
 	case running, !rec.Retry.UnavailableSince.IsZero(), awaitsNextAttempt(rec, r, now):
 		return CauseRetrying
-	// A step has taken effect, and the operation has not run since somebody resolved it. That is only half-done work if
-	// the handler may have further steps.
+	// A step has taken effect, and the operation has not run since somebody resolved it. A redrive would finish it, if
+	// it came from a queue and not, say, over HTTP.
 	case rec.Partial() && rec.Retry.FirstAttemptAt.IsZero() && IsFromQueue(rec):
-		if allEffectsRecorded(rec) {
+		if allEffectsRecorded(rec) { // That was the handler's only step, so nothing is half done.
 			return CauseRetryable
 		}
 		return CausePartial
@@ -109,8 +109,8 @@ const StepStatusNoEffect = "tried, no effect"
 type StepView struct {
 	store.Step
 
-	Status         string // completed, declined, in doubt, running or StepStatusNoEffect
-	Interrupted    bool
+	Status         string   // completed, declined, in doubt, running or StepStatusNoEffect
+	Interrupted    bool     // It has no known result: it is in doubt, or still running.
 	DownstreamKeys []string // the keys that the provider may know it by, the newest first
 }
 

@@ -20,7 +20,8 @@ import (
 //
 // The unit of comparison is the step: one call to the provider (dedupe.Step). A step in a loop has one iteration per
 // item, named like "pay/line-7". A line of the statement belongs to a step if it contains the step's downstream key,
-// the idempotency key that the provider was given, or the id that the provider returned.
+// the idempotency key that the provider was given, or the id that the provider returned. The cell that should hold the
+// key is the line's reference. A step can have had several keys, because some retries get a new one.
 
 // defaultMaxLatency suits a provider that books a request as it responds.
 const defaultMaxLatency = time.Hour
@@ -124,7 +125,7 @@ type Comparison struct {
 
 	Scanned  int // records of all operations
 	InScope  int // records in the scope
-	Imported int // records in the scope that were imported. They have no steps, so their iterations cannot be found.
+	Imported int // those of InScope that an operator has imported. They lack steps, so lines of loops are NoRecord.
 }
 
 // Compare checks a statement against the records, and changes nothing. It matches a line by every key that a step has
@@ -137,8 +138,8 @@ type Comparison struct {
 //   - The statement has a period that has ended.
 //   - If steps are too recent to check, a whole day before them was checked, and some step has a line.
 //   - If a step has both a payment and a decline, it is clear whether the decline came first or undid the payment.
-//   - The payments fit the period. A step that began before it lay wholly within an equally long period on an
-//     earlier day, so that a daily comparison has covered it.
+//   - The payments are not all older than the period. All attempts of a completed step lie in this period, or in an
+//     equally long one on an earlier day. Otherwise no daily comparison would see both halves of a double payment.
 //   - The records have the operation, the tenant and the steps.
 //   - Each line that names a step's downstream key or id, in any cell, has a [LineStatus].
 //

@@ -23,7 +23,7 @@ import (
 //
 // Only steps with a line stay in memory. Whatever grows with the table spills into a temporary file.
 type statementComparer struct {
-	Statement
+	Statement // its Lines, its period (From, To), its scope (operation and tenant), and the Steps of its provider
 
 	now          time.Time
 	maxClockSkew time.Duration
@@ -93,7 +93,7 @@ func newStatementComparer(s Statement, now time.Time, skew time.Duration) *state
 
 func (c *statementComparer) reportUnreadableRecord(id string, _ error) {
 	key, err := store.ParseStoreID(id)
-	// Other programs may share the table. A lost key may be of any scope.
+	// Other programs may share the table. An empty id is a record whose key is unreadable: it may be in the scope.
 	if id == "" || err == nil && c.Contains(key) {
 		c.result.Discrepancies = append(c.result.Discrepancies, Discrepancy{Kind: Unreadable, Key: key})
 	}
@@ -140,7 +140,7 @@ func (c *statementComparer) addRecord(rec *store.Record, mentioned bool) {
 		effects = append(effects, c.matchStepToLines(rec, step, mentioned))
 	}
 	// Such a record may no longer show every step that it ran, so its lines are searched for after the scan. A failed
-	// attempt drops a step without effect, and an operator's retry of a failed operation drops all steps.
+	// attempt drops a step without effect, and an operator's retry of a failed operation (KeyEpoch) drops all steps.
 	if rec.State != store.StateCompleted || len(rec.Steps) == 0 || rec.Downstream.KeyEpoch > 0 {
 		maxCounters := keyEpochAndGeneration{
 			generation: rec.Downstream.VoidGeneration, keyEpoch: rec.Downstream.KeyEpoch,
@@ -177,6 +177,9 @@ func stepsOf(rec *store.Record) []store.Step {
 	return rec.Steps
 }
 
+// keyEpochAndGenerationOf returns the counters from which all of a step's past idempotency keys can be derived. The key
+// changes when a reconciler has the provider block it (generation), at an operator's retry (keyEpoch), and after an
+// error that the provider has cached (stepEpoch).
 func keyEpochAndGenerationOf(rec *store.Record, step store.Step) keyEpochAndGeneration {
 	return keyEpochAndGeneration{
 		generation: rec.Downstream.VoidGeneration, keyEpoch: rec.Downstream.KeyEpoch, stepEpoch: step.Epoch,
@@ -294,7 +297,7 @@ func (c *statementComparer) compareStep(e *stepWithStatementLines) {
 	}
 	c.noteAmbiguousDeclines(e, o)
 	switch {
-	case o.unclassified: // The comparison is inconclusive, and a guess could mislead the operator.
+	case o.unclassified: // The caller has not said what a line's status means, so the comparison is inconclusive.
 	case len(o.paid) > 1:
 		c.addDiscrepancy(Duplicate, e, o.paid)
 	case e.expected != noEffect && e.isPaymentReturned(o):
@@ -439,8 +442,8 @@ func (c *statementComparer) scopeTypoProblems() []string {
 
 // fileHasKeys reports whether the line's file shows our idempotency keys. If so, a line without one that names no
 // step's id either counts as unrelated, such as a fee, and is no discrepancy. The majority of matches decides, because
-// a payment by hand has only an id in any file. On a day without payments, the columns that the caller has named
-// decide.
+// a payment by hand has only an id in any file. On a quiet day, when no step has a line and those of the period are too
+// recent to need one (Unchecked), it is enough that the caller has named a column for keys (hasReference).
 func (c *statementComparer) fileHasKeys(l StatementLine) bool {
 	quiet := len(c.bookedSteps) == 0 && c.unbookedSteps.count == c.result.Unchecked
 	return (c.index.anyLineHasKey || quiet && l.metadata().hasReference) && c.keyMinusIDMatches[l.File] >= 0

@@ -33,7 +33,8 @@ type searchToken [keyPrefixDigits / 2]byte
 // line should be reported if no record matches it.
 func extractKeyTokens(text string) (keys []searchToken, likely bool) {
 	const (
-		version, variant   = 12, 16 // positions of the digits that RFC 9562 fixes
+		version, variant = 12, 16 // positions of the digits that RFC 9562 fixes
+		// Lengths in digits. With fewer than shortKey, the key was cut off, and its variant digit is not trusted.
 		shortKey, wholeKey = 20, 32
 	)
 	digits := make([]byte, 0, 2*wholeKey)
@@ -51,12 +52,14 @@ func extractKeyTokens(text string) (keys []searchToken, likely bool) {
 			startsWord := i == 0 || offsets[i-1] < offsets[i]-1
 			longEnough := i+shortKey <= len(digits)
 			hasVariant := longEnough && strings.IndexByte("89abAB", digits[i+variant]) >= 0
+			// At the start of a word, forgive a wrong variant: the key may be cut off, and followed by a date.
 			if digits[i+version] != '4' || longEnough && !hasVariant && !startsWord {
 				continue
 			}
 			var key searchToken
 			_, _ = hex.Decode(key[:], digits[i:i+keyPrefixDigits]) // They are all hexadecimal.
 			keys = append(keys, key)
+			// A partial key in the middle of a word is too often chance to count as likely.
 			if startsWord || i+wholeKey <= len(digits) {
 				looksRandom := hasVariant && looksLikeRandomHex(digits[i:min(i+wholeKey, len(digits))])
 				looksTruncated := !longEnough && looksLikeRandomHex(digits[i:])
@@ -84,6 +87,7 @@ func haveCommonKey(a, b string) bool {
 	return slices.ContainsFunc(inA, func(key searchToken) bool { return slices.Contains(inB, key) })
 }
 
+// hasUUIDHyphens reports whether key is grouped 8-4-4, and no decimal digit prolongs the third group.
 func hasUUIDHyphens(key string) bool {
 	return key[8] == '-' && key[13] == '-' && (len(key) <= 18 || !isNumber(key[18:19]))
 }
@@ -163,6 +167,7 @@ func (l StatementLine) searchText() string {
 
 // hasProviderID is false if the line's id is only our own key, because a second booking would have that id too.
 func (l StatementLine) hasProviderID() bool {
+	// A long number can pass for a key by chance, but is an id even if the reference repeats it.
 	return isNumber(l.ID) || l.ID != "" && !haveCommonKey(l.ID, l.Reference)
 }
 

@@ -266,6 +266,7 @@ func (s *statementReader) lacksCells(cells []string) bool {
 	if s.header == nil || len(cells) < s.minColumns {
 		return true
 	}
+	// A short row that ends in a reference without a key may have been cut off within that key.
 	last := len(cells) - 1
 	return s.header[last] == s.referenceColumn && !containsDownstreamKey(cells[last])
 }
@@ -286,7 +287,7 @@ func (s *statementReader) addTitleOrFooter(number int, cells []string) error {
 		return errors.New("it is above the header, but holds what may be a step's key")
 	case s.header != nil && (containsDownstreamKey(text) || cellsHaveSameFormat(cells[0], s.firstCell)):
 		return fmt.Errorf("it has %d cells, but the header has %d", len(cells), len(s.header))
-	case cells[0] == "FH": // PayPal's file
+	case cells[0] == "FH": // PayPal's rows: FH and FF are a file's header and footer, SH and SF a section's.
 		s.expectedFooters = append(s.expectedFooters, "FF")
 	case cells[0] == "SH" && !slices.Contains(s.expectedFooters, "FF"): // Its section may go on in the next whole file.
 		s.expectedFooters = append(s.expectedFooters, "SF")
@@ -321,6 +322,7 @@ func (s *statementReader) classifyRowStatus(line *StatementLine, cells []string)
 				status == lineUnclassified && cell != "" &&
 					(isOutcomeColumn(column) || isFailureStatusText(column, value))
 		}
+		// Reference and ID are compared directly. A cell that "*" covers may change with each download ("Exported at").
 		if cell == "" || value == wildcardValue || column == s.referenceColumn || column == s.idColumn {
 			continue
 		}
@@ -329,6 +331,7 @@ func (s *statementReader) classifyRowStatus(line *StatementLine, cells []string)
 			form.otherIDCount++
 			_, _ = io.WriteString(idDigest, cell+cellSeparator)
 		}
+		// A full hour may be a padded date or the time of a batch, which two bookings can share.
 		form.hasTimeOfDay = form.hasTimeOfDay ||
 			!hasID && timeOfDayPattern.MatchString(cell) && !strings.Contains(cell, ":00:00")
 	}

@@ -24,12 +24,12 @@ type abstractRecord struct {
 	reconcileGroup    string
 	unknownResult     bool // completed by somebody who did not know the result
 	hasReconcileLease bool
-	voiding           bool // held by a reconciler that makes the provider reject the earlier keys
-	doubt             store.Doubt
-	endedInDoubt      bool // a terminated job that may have had an effect
+	voiding           bool        // held by a reconciler that makes the provider reject the earlier keys
+	doubt             store.Doubt // whether an earlier attempt may have had an unrecorded effect
+	endedInDoubt      bool        // a terminated job that may have had an effect
 	attentionReason   store.AttentionReason
 	attempt           uint8
-	generation        uint8
+	generation        uint8 // rises when a reconciler sets out to make the provider reject the earlier keys
 	abstractSteps
 
 	lockedUntil, ownerWrote, takenUntil, attention, firstAttempt, keyExpires, expires relativeTime
@@ -45,7 +45,7 @@ const (
 	current = "r1"     // the revision that is stored
 )
 
-// operationKey names the operation after its first step, so that a handler with only that step counts as a
+// operationKey names the operation after its first step, reserve, so that a handler with only that step counts as a
 // consumer.Call.
 func operationKey() store.Key {
 	return store.Key{Tenant: "t", Operation: reserve.String(), ID: keyText}
@@ -137,6 +137,7 @@ func (r abstractRecord) normalized() abstractRecord {
 		r.abstractSteps = abstractSteps{} // A completed record keeps its steps only for display.
 	}
 	if r.isTerminal() || r.state == store.StateRetryable && r.firstAttempt == unset {
+		// The operation has ended, or a reconciler or an operator has allowed a retry, which clears firstAttempt.
 		// Only a worker's late report can still make the outcome unknown. The wait before a lookup then starts at that
 		// report, or at the end of a lease that is not over yet. So earlier times don't matter.
 		r.ownerWrote = unset
@@ -162,6 +163,7 @@ func (r abstractRecord) normalized() abstractRecord {
 	}
 	r.ownerWrote = r.ownerWrote.clampMin(-waited)
 	r.takenUntil = r.takenUntil.clampMin(-2 * relativeTime(tick))
+	// roundCoarsely(limit, a, b) turns a time after limit into a, and any other set time into b.
 	r.attention = r.attention.roundCoarsely(0, tomorrow, -waited)
 	if r.attentionReason != 0 && r.attention != unset {
 		r.attention = -waited // It is flagged for attention. Only operators care since when.
@@ -193,7 +195,7 @@ type abstractStep struct {
 	step  stepID
 	state store.StepState
 	text  bool
-	epoch uint8
+	epoch uint8 // rises when the step gets a new key, so that the provider does not replay a decline
 }
 
 // abstractSteps are in the record's order.
@@ -253,6 +255,7 @@ func (ms *abstractSteps) isPartlyCompleted() bool {
 func (s abstractStep) isCompleted() bool { return s.state == store.StepCompleted }
 
 // downstreamKey returns the idempotency key that the step would send to the provider now.
+// Each pair of generation and epoch is another key. perEpoch only packs the pair into one number.
 func (r *abstractRecord) downstreamKey(step stepID) downstreamKeyID {
 	return downstreamKeyID(r.generation + perEpoch*r.find(step).epoch)
 }

@@ -6,6 +6,9 @@ import "github.com/claimonce/claimonce/store"
 // record, asks the provider whether the interrupted call (step) took effect, and writes the result. If the provider
 // allows it, the reconciler first voids the call's idempotency keys, so that a late request is rejected. An operator
 // resolves by hand, or overrides the record to allow a retry.
+//
+// Each move copies the state s to n, and emits n with the invariants that it has broken. applyDecision runs the real
+// rules with the caller's clock. A clock that is further ahead than they tolerate (farOff) counts as a fault.
 
 // reconcilerMoves tries a reconciler's next moves: take the record, ask the provider, write the resolution, or stop.
 func (m *model) reconcilerMoves(s *worldState, j int) {
@@ -37,7 +40,7 @@ func (m *model) reconcilerMoves(s *worldState, j int) {
 // only if the handler is that single call. Any other handler with steps must run again, for its remaining code.
 func (m *model) possibleResolutions(a *reconcilerState) []eventKind {
 	switch {
-	case a.found && m.isJob(): // No reconciler may complete a job, so an operator gives its resolution.
+	case a.found && m.isJob(): // A reconciler can confirm only a step. A job has none, so an operator completes it.
 		return []eventKind{operatorCompleted}
 	case a.found && !m.Payout && !m.OneStep: // The handler is a consumer.Call, with no code after its step.
 		return []eventKind{resolveCompleted}
@@ -143,7 +146,7 @@ func (m *model) operatorMoves(s *worldState) {
 		return // So is an override of a payout whose interrupted step took effect.
 	}
 	again := *s
-	for step := range renamed { // all real steps
+	for step := range renamed { // All real steps: renamed is the pseudo-step that follows them.
 		if m.hasUnrecordedEffect(s, step) {
 			again.bank[step].effects = 0 // The operator wants it to run again. A completed step must not.
 		}

@@ -74,6 +74,7 @@ func newModel(w Scenario, step ApplyFunc) *model {
 	// Only a client that retries against a provider that forgets keys needs a key TTL, as dedupe.SameKey has.
 	sameKey := w.Mode == store.Rerun && w.Provider == ForgetsKeys
 	claim := rules.Claim{Mode: w.Mode, Transactional: w.Provider == Transaction, HandlerKind: w.handlerKind()}
+	// A handler without steps stands for a consumer.Job, unless its effect is a transaction.
 	claim.IsJob = w.isJob() && !claim.Transactional
 	return &model{Scenario: w, cache: newDecisionCache(step, newRules(w.Attempts, sameKey), claim)}
 }
@@ -137,7 +138,7 @@ func (m *model) applyDecision(s *worldState, v eventKind, i int, c clockSkew) ru
 	}
 	a := m.cache.decideWithStepProgress(by.workerStepReport, s.record, v, by.isOwner, c)
 	if a.write {
-		if v == complete && m.Provider == Transaction { // The effect commits with this write.
+		if v == complete && m.Provider == Transaction { // The effect commits with this write, as step 0 (reserve).
 			s.bank[reserve].executeUnlessVoid(Transaction, 0)
 		}
 		m.setRecord(s, a.next, a.owner, i)
@@ -188,7 +189,8 @@ func ApplyProductionRules(r rules.Rules, rec store.Record, ev rules.Event, now t
 	return r.Apply(&rec, ev, now)
 }
 
-// Search explores all states, breadth first. If until is not 0, it stops once all those invariants are broken.
+// Search explores all states, breadth first. step decides each write: [ApplyProductionRules], or a faulty variant.
+// If until is not 0, it stops once all those invariants are broken.
 func Search(w Scenario, step ApplyFunc, until Invariant) SearchResult {
 	m := newModel(w, step)
 	r := SearchResult{Broken: make(map[Invariant]int)}

@@ -45,9 +45,10 @@ type workerState struct {
 	confirmedWriteAge uint8 // ticks (half leases) since it first sent its last confirmed write
 	callAge           uint8 // ticks since its present call was first sent
 
+	// The step that it has reached, and how that has ended. Its writes report both.
 	workerStepReport
 	key         downstreamKeyID // the idempotency key that it sends to the provider
-	mayDecline  bool            // the rules would take a rejection of this step as a decline
+	mayDecline  bool            // no earlier request of this step may have paid, so the provider's no is final
 	stepStarted bool            // its claim has recorded the step, and its handler has not come to that step yet
 
 	late           bool // the provider may still execute a request

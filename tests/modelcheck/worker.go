@@ -131,8 +131,8 @@ func (m *model) movesBeforeStep(s *worldState, i int) {
 	if s.faultsUsed.errors == m.Errors {
 		return
 	}
-	// The handler's own code fails, with each kind of error. drained is one during shutdown, and the last three ask for
-	// no more retries.
+	// The handler's own code fails, with each kind of error. plainError leaves open whether there was an effect,
+	// drained comes during shutdown, notCommitted denies an effect, and fail is permanent. The last three give up.
 	reports := [...]eventKind{plainError, drained, notCommitted, fail, lastPlainError, lastNotCommitted, lastDecline}
 	for _, v := range reports {
 		n = *s
@@ -278,7 +278,7 @@ func (m *model) handleStoreResponse(s *worldState, i int, a ruleDecision, c cloc
 	case w.pendingEvent == startStep:
 		m.handleStepStarted(s, i, a)
 		if a.outcome == outcome.NotAllowed {
-			d.broken |= NoneStranded // This handler is correct, so it could never go on.
+			d.broken |= NoneStranded // An invariant is broken: a correct handler is denied its step, and is stuck.
 		}
 	case w.pendingEvent == claim && a.outcome == outcome.Claimed:
 		m.startHandler(s, i)
@@ -312,8 +312,9 @@ func (m *model) handleStepStarted(s *worldState, i int, a ruleDecision) {
 	w.callAge = 0
 	w.hasUnconfirmedWrite = false
 	w.key = m.recordOf(s).downstreamKey(w.step)
-	// A payout compensates for a declined step. But a rejection is no decline if an earlier request may have paid. Like
-	// the real worker, ask the rules which it would be, with the record that was just written.
+	// A payout releases the reserved money if its transfer is declined. But if an earlier request may have paid, the
+	// provider's refusal of this one proves nothing, and the step stays in doubt. Like the real worker, ask the rules
+	// how they would record a refusal. The trial renewal only carries that report; shapes holds the records by id.
 	if m.Payout {
 		rejected := m.cache.decideWithStepProgress(workerStepReport{step: w.step, end: declined}, s.record, renew, true,
 			right)
@@ -337,6 +338,7 @@ func (m *model) deliverLateCalls(s *worldState, i int) {
 	}
 	if w.late { // A provider request has timed out for the worker, but is still on its way.
 		n := *s
+		// It pays, unless a reconciler has meanwhile had the provider block (void) its key.
 		n.bank[w.lateStep].executeUnlessVoid(m.Provider, w.lateKey)
 		l := &n.workers[i]
 		l.late = false

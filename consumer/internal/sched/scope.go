@@ -9,7 +9,8 @@ import (
 // This file slows down calls to a failing provider, separately for each operation and tenant. It works like a retry
 // token bucket: starting a message (an entry) takes a credit, and successes refill the bucket. When it is empty, only
 // single probes start, as in a half-open circuit breaker. The entries that must wait are parked, which means that they
-// stop counting against the worker's receive limit.
+// stop counting against the worker's receive limit. A try is "unavailable" if the provider or the store is down, and
+// the worker keeps the entry to retry it. It has "failed" if the handler's error sends the message back to the broker.
 
 // A FailureScope names the messages that probably fail together.
 type FailureScope struct{ Operation, Tenant string }
@@ -53,7 +54,7 @@ type readyQueue struct {
 	intervalStart time.Time // at the last start, or at a Retry-After
 	failedAt      time.Time // when a try last failed or was unavailable
 
-	inHeap    bool   // It is in its queueHeap.
+	inHeap    bool   // It is in the heap of ready queues that compete for the next free slot.
 	heapIndex int    // in that heap
 	pushSeq   uint64 // Scheduler.pushSeq when it joined that heap
 }
@@ -200,6 +201,7 @@ func (s *Scheduler) recordUnavailable(e *Entry, r RunResult, now time.Time) {
 	if r.RetryAfter > 0 {
 		c.firstTries.applyRetryAfter(r.RetryAfter, now)
 		c.retries.applyRetryAfter(r.RetryAfter, now)
+		// Keep the message on this worker, because another would not know of the Retry-After.
 		e.extendHoldTime(now.Add(r.RetryAfter))
 	}
 	s.scheduleWake(now) // The scope may now have entries that need to be parked.

@@ -71,8 +71,8 @@ func (u *unknownOutcomeThrottle) earliestStart(tenant string) time.Time {
 	}
 	// An unknown outcome costs a pause of half the time that the slowdown has lasted.
 	pause := min(max(u.lastUnknownAt.Sub(u.since)/2, minSlowdownPause), maxSlowdownPause)
-	// One at a time: while the last started entry still runs, probedAt is set and the next must wait. A long job holds
-	// it up for at most maxSlowdownPause.
+	// One at a time: each start sets probedAt, and the next waits until any run of the operation ends. A long job holds
+	// it up for at most maxSlowdownPause, so runs can still overlap.
 	at := laterTime(u.lastUnknownAt.Add(pause), u.probedAt.Add(maxSlowdownPause))
 	if u.suspectTenants[tenant] { // The others go first, so that a healthy tenant waits for only one pause.
 		return at.Add(minProbeInterval)

@@ -72,8 +72,8 @@ func (w *Worker) drain(forHandlers, forSettling time.Duration) {
 	if w.awaitDrained(done, report, w.cfg.GracePeriod+forSettling, "they are left behind") {
 		return
 	}
-	// The remaining handlers ignore cancellation. Their messages are abandoned: neither acked nor nacked, and no longer
-	// extended, so the broker delivers them again.
+	// The remaining runs ignore cancellation, or are still recording their outcome. Their messages are abandoned:
+	// neither acked nor nacked, and no longer extended, so the broker delivers them again.
 	var left [][]any
 	w.withLock(func() { left = w.abandonRunningLocked() })
 	close(w.abandon)

@@ -189,7 +189,7 @@ func (w *Worker) canWaitForHeadLocked(d *Delivery) bool {
 	// to maxReceiveCount.
 	case e.IsParked():
 		return true
-	// It does not count against the receive limit either, and no other worker could run the rest of its group.
+	// It does not keep the worker from receiving either, and no other worker could run the rest of its group.
 	case e.IsQueuedBehindHead() && d.Message.Group != "":
 		return true
 	}

@@ -14,7 +14,8 @@ import (
 
 // The monitor does the timed work for all messages that the worker holds. It extends their visibility timeouts, runs
 // the scheduler's timers, and frees the concurrency slot of a handler that ignores cancellation (a hung one). It also
-// marks a delivery as lost when another worker may have its message, as after a Kafka rebalance.
+// marks a delivery as lost when another worker may have its message, as after a Kafka rebalance. The source signals
+// that by closing a channel of the message: Revoked cancels a running handler, and Reassigned lets it finish.
 
 // sharedDeliveryTimer is the one timer for all held deliveries.
 // It makes no calls itself, so a call that hangs delays nobody else.
@@ -111,7 +112,7 @@ func (w *Worker) monitorDeliveryLocked(d *Delivery, now time.Time) {
 	}
 	switch d.entry.State() {
 	case sched.Blocked: // It waits behind an earlier message of its FIFO group or key.
-		w.skipFollowersIfSlowLocked(d, now)
+		w.skipFollowersIfSlowLocked(d, now) // After a long wait, nack it to make room for messages that can run.
 	case sched.Ready, sched.Delayed: // It waits to run. Give it up if it is lost, or in a pause or a stop, say.
 		w.settleIfUnrunnableLocked(d)
 	case sched.Running:
@@ -121,7 +122,7 @@ func (w *Worker) monitorDeliveryLocked(d *Delivery, now time.Time) {
 }
 
 // freeSlotIfHungLocked gives the slot and the capacity of a hung handler to other messages.
-// Later messages of its FIFO group or key still cannot start, and its job goes on if it ever returns.
+// Later messages of its FIFO group or key still cannot start, and its outcome is still handled if it ever returns.
 func (w *Worker) freeSlotIfHungLocked(d *Delivery, now time.Time) {
 	if d.isWorkerStopping() || !d.isHung() { // A stopping worker has no use for a free slot.
 		return

@@ -13,7 +13,8 @@ import (
 )
 
 // This file connects the worker to its [sched.Scheduler], and has the pool that runs the jobs.
-// The scheduler decides, and the worker acts.
+// A job is the work for one delivery: it claims the key, runs the handler and records the outcome. The scheduler
+// decides, and the worker acts.
 //
 // In an outage, messages wait in the worker's memory ("parked") and are retried there, because each nack uses up one of
 // the receives that the queue allows. The scheduler evicts a waiting message, and the worker nacks it, in three cases:
@@ -52,7 +53,7 @@ func (w *Worker) applyScheduleLocked() {
 		if r.Reason == sched.EvictOverflow { // Too many messages are parked.
 			w.settleAsyncLocked(d, settlementResult{Settlement: d.parkedOverflowNack()})
 		} else {
-			d.offloaded = true
+			d.offloaded = true // It goes back for another worker, so it is not reported as blocking its group.
 			w.settleAsyncLocked(d, settlementResult{Settlement: Nack(0)})
 		}
 	}
@@ -102,14 +103,14 @@ func (w *Worker) settleAsyncLocked(d *Delivery, s settlementResult) {
 	w.progressAt = time.Now()
 	w.scheduler.MarkSettling(&d.entry, w.progressAt)
 	d.settlement = s
-	d.followersNacked = d.lane.followersNacked
+	d.followersNacked = d.lane.followersNacked // If the messages behind it are being nacked, settling waits for that.
 	w.background.Go(d.settleLaneHead)
 }
 
 // StopOrPauseNack returns the nack for a message that a stop or a pause has kept from running, or has interrupted.
 func (d *Delivery) StopOrPauseNack() queue.Settlement {
 	w := d.w
-	if !w.batchMode { // The delay is zero while the message has receives to spare.
+	if !w.batchMode { // While the message has receives to spare, only a Retry-After delays it.
 		return d.orderPreservingNack(d.ReceiveBudget().StopOrPauseDelay())
 	}
 	// If the store has not responded during a whole batch, it seems to hang. Without a delay, Lambda would redeliver

@@ -19,19 +19,22 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A Worker runs the messages of one source through a [Processor]. Its methods are safe for concurrent use.
+// A Worker runs the messages of one source through a [Processor]. Its methods are safe for concurrent use. The worker
+// receives, schedules and settles. For each received message (a delivery), the processor makes a [Job], which claims
+// the key, runs the handler and decides how to settle.
 //
 // Invariants:
 //
 //   - A delivery is in inFlight and in the scheduler from trackDeliveryLocked until untrackDeliveryLocked.
-//     It is released once.
+//     It is untracked once.
 //   - Of each lane (a FIFO group, or the duplicates of one key), only the first delivery runs. The next follows when
 //     the source has settled (acked, nacked or dead-lettered) it.
-//     Only the ack of a group's message on a shared queue is not waited for: see leaveLaneLocked.
-//   - Only a job acks or dead-letters a message. By itself the worker nacks or abandons, so it never loses a message.
+//     Only on a queue such as SQS may a group go on before an ack, so that acks can be batched: see leaveLaneLocked.
+//   - Only a job acks or dead-letters a message. By itself the worker only nacks, or leaves the message for the broker
+//     to redeliver, so it never loses one.
 //   - While the gate is blocked, as in a pause or an outage of the store, no receive begins and no job starts.
-//   - Whatever may let a job start is followed by applyScheduleLocked, at once or through the monitor. Otherwise a slot
-//     would stay free although a delivery is ready.
+//   - Whatever may let a job start is followed by applyScheduleLocked, at once or by the monitor timer. Otherwise a
+//     slot would stay free although a delivery is ready.
 //   - No call to the source, the store or the application is made under mu, not even to the logger: see logAsync.
 //     So a call that hangs holds up only its own goroutine.
 //

@@ -24,6 +24,7 @@ import (
 // A ClaimResult is the result of [Engine.Claim].
 type ClaimResult struct {
 	// Outcome is one of outcome.Claimed, Replay, Failed, InProgress, Pending, Exhausted, KeyReuse and NotAllowed.
+	// Pending means that an earlier attempt's outcome is unknown.
 	Outcome outcome.Outcome
 	// Record is the stored record. For outcome.KeyReuse it shows only state and times, never another request's result.
 	Record store.Record
@@ -34,6 +35,8 @@ type ClaimResult struct {
 	// Replayed says that the record already held this final outcome: a result, a failure, or exhausted attempts.
 	Replayed bool
 
+	// roleDiffers says that another kind of caller (role) made the record: a worker, an HTTP route or a producer. They
+	// must not share one, or a worker would skip a request that a route has only queued.
 	roleDiffers       bool
 	storedFingerprint string // the fingerprint that Record hides after key reuse
 }
@@ -64,6 +67,9 @@ func (eng *Engine) Claim(ctx context.Context, req ClaimRequest) (c ClaimResult, 
 	}
 	started := time.Now()
 	var tried casLoopState
+	// HandlerKind says whether the handler must record each provider call, and IsJob that it cannot. After a deploy,
+	// they decide whether it may continue another version's work. ReconcileGroup names this queue or service, so that
+	// another one's reconciler does not search the wrong provider.
 	claim := rules.Claim{
 		Owner: tried.tokens.next(), Fingerprint: req.Digest, Role: req.role, MessageID: req.MessageID,
 		Mode: eng.cfg.Recovery.Mode, Transactional: eng.cfg.Transactional, Trace: eng.traceParent(ctx),
@@ -115,8 +121,8 @@ func (eng *Engine) Claim(ctx context.Context, req ClaimRequest) (c ClaimResult, 
 	return c, nil
 }
 
-// checkWithinWindow returns the time for [rules.Claim].RunDeadline and the reason for a rejection,
-// if a request is old enough for one.
+// checkWithinWindow returns zero values unless a request is so old that its first run's record may have expired.
+// runDeadline says since when, and tooOld is the error to return if the rules then reject the claim.
 func (eng *Engine) checkWithinWindow(created *time.Time) (runDeadline time.Time, tooOld error) {
 	if created == nil {
 		return runDeadline, nil
@@ -249,6 +255,7 @@ func (c ClaimResult) Err(key store.Key) error {
 // turned off here, because the caller may use such an engine with a longer handler, whose rest would be skipped.
 func (eng *Engine) LookupIfDue(ctx context.Context, claim *ClaimResult) (changed bool) {
 	lookups := eng.cfg.Recovery.Lookups
+	// ctx may come from an outer operation's provider call, whose guard against HTTP retries could block the lookup.
 	return lookups != nil && claim.Operation == nil && claim.MessageOutcome() == MessageOutcomeUnknown &&
 		lookups.LookupIfDue(retryguard.WithoutGuard(ctx), eng.WithSingleStepOperation(""), claim.Record)
 }

@@ -69,6 +69,7 @@ func (eng *Engine) reportTransition(ctx context.Context, ev rules.Event, w *writ
 	transition.addAttemptDetails(ctx, w)
 	_, completes := ev.(rules.Complete)
 	// The handler has succeeded although the provider declined its last call, so "completed" may hide an unpaid refund.
+	// Lost means that the worker no longer owns the record, so it has completed nothing.
 	if completes && err == nil && w.Outcome != outcome.Lost && rules.LastStepDeclined(w.Next) {
 		transition.Incident |= outcome.IncidentLastStepDeclined
 	}
@@ -151,6 +152,7 @@ func (eng *Engine) callObserver(ctx context.Context, o Transition) {
 		return
 	}
 	shared := o // Only this copy moves to the heap, so an engine without Observe allocates nothing.
+	// Inside a payment, ctx blocks repeated HTTP requests. That must not apply to the callback's requests.
 	observed := keyredact.WithRawKeys(retryguard.WithoutGuard(ctx), eng.cfg.LogRawKeys)
 	if err := safecall.RunInGoroutine(func() { eng.cfg.Observe(observed, shared) }); err != nil {
 		eng.loggerForKey(o.Key).ErrorContext(ctx, "the Observe callback failed", "event", o.Event,

@@ -39,7 +39,7 @@ type Operation struct {
 	key              store.Key
 	owner            string
 	messageID        string
-	digestWithoutURL func(*store.Record) string // set only for an HTTP request
+	digestWithoutURL func(*store.Record) string // hashes an HTTP request, to recognize it after a redirect
 	claimedRecord    *store.Record              // the record at the time of the claim
 	claimedAt        time.Time
 	stepWriteTimeout time.Duration // see SetStepWriteTimeout
@@ -63,7 +63,7 @@ type Operation struct {
 
 	mu              sync.Mutex // guards the fields below it
 	steps           stepTracker
-	resultAdditions *store.Result // see AmendResult and RestrictReplay
+	resultAdditions *store.Result // outbox messages and replay limits, to store with the result
 	tx              store.Transaction
 	ended           bool // the handler has returned, or was abandoned
 	onRejected      func(error) error
@@ -198,7 +198,8 @@ type FinishOptions struct {
 	// OutageProbe marks a run during a likely outage of the provider. Any error but a panic then counts as
 	// [Unavailable], which uses up no attempts during [rules.OutageGracePeriod].
 	OutageProbe bool
-	// DetectMisconfig says that the worker acts on [RunResult].Misconfig. Such an attempt is then not counted.
+	// DetectMisconfig says that the worker acts on [RunResult].Misconfig: the handler has called this library in a way
+	// that the settings forbid. Such an attempt can then go uncounted, or a bad deploy would dead-letter every message.
 	DetectMisconfig bool
 	// OutcomeContext is the context for writing the outcome. It must end OutcomeTimeout after the run's context, so
 	// that a handler that a shutdown has canceled still gets its outcome stored.
@@ -206,7 +207,8 @@ type FinishOptions struct {
 	OutcomeContext context.Context //nolint:containedctx // It serves one call.
 	// OnWriteError gets the error while the outcome cannot be written, and nil when the retries end. It must not block.
 	OnWriteError func(err error)
-	// CallWatcher watches the callback of [GiveUp], so that the worker sees if it hangs. It may be nil.
+	// CallWatcher watches the callback that a handler passes to [GiveUp] when it wants no more retries, so that the
+	// worker sees if it hangs. It may be nil.
 	CallWatcher UserCallWatcher
 }
 
@@ -232,8 +234,8 @@ func (op *Operation) Finish(ctx context.Context, c FinishOptions, r *RunResult) 
 	res, err := &op.res, op.rejectFurtherHandlerCalls(inDoubtIfCanceled(op.heartbeat.ctx, op.err))
 	switch {
 	case err == nil:
-		op.warnIfLastStepUnstarted(ctx)
-		op.finalizeResult(ctx, res) // A large result may take a while, so the heartbeat is still running.
+		op.warnIfLastStepUnstarted(ctx) // The handler may have dropped that step's error.
+		op.finalizeResult(ctx, res)     // A large result may take a while, so the heartbeat is still running.
 	case c.TimeoutErr != nil:
 		err = annotateTimeout(err, c.TimeoutErr)
 	// A rebalance or a shutdown (ErrDraining) has stopped the handler. The wrapper keeps the attempt from counting.

@@ -20,6 +20,9 @@ import (
 // retries the write: a lost outcome would look like a crash. The last part implements dedupe.GiveUp.
 
 // recordOutcome writes the handler's result or error into the record, and fills r.
+//
+// The handler may have put its own writes into a database transaction (tx). That commits together with the completion,
+// or is discarded. If the database rejects it, the application's onRejected turns that error into the handler's.
 func (op *Operation) recordOutcome(ctx context.Context, res *store.Result, herr error, r *RunResult) {
 	if herr == nil {
 		defer op.discardTx(ctx)
@@ -33,7 +36,7 @@ func (op *Operation) recordOutcome(ctx context.Context, res *store.Result, herr 
 	op.mu.Lock()
 	tx, onRejected := op.tx, op.onRejected
 	op.mu.Unlock()
-	tried := &casLoopState{tx: tx}
+	tried := &casLoopState{tx: tx} // It remembers writes that got no response, to recognize one that has landed.
 	w, err := op.writeOutcome(op.withAttemptDetails(ctx, herr), ev, tried)
 	if herr == nil && errors.Is(err, store.ErrRejected) {
 		// The transaction was rejected, so the handler has failed after all.
@@ -84,6 +87,8 @@ func (op *Operation) outcomeEvent(res *store.Result, herr error, misconfig *Misc
 		op.mu.Lock()
 		commits := op.tx != nil
 		op.mu.Unlock()
+		// NoSteps warns that the handler seems never to call dedupe.Step, outside which SameKey and Lookup cannot
+		// prevent a repeat. The operation still completes.
 		return rules.Complete{Owner: owner, Result: res, NoSteps: op.mayHaveUnprotectedEffects(), CommitsTx: commits}
 	case v == classPermanent:
 		// A failure keeps its result only if that has a status, such as an HTTP 402, to replay to duplicates.
@@ -193,7 +198,7 @@ func (op *Operation) writeOutcome(ctx context.Context, ev rules.Event, tried *ca
 	}
 	bodyDropped := false
 	failures := outcomeWriteFailureReporter{op: op}
-	defer failures.notify(ctx, nil)
+	defer failures.notify(ctx, nil) // nil tells OnWriteError that the retries have ended.
 	for {
 		w, err := op.writeOwnerEvent(ctx, ev, untilRenewal, tried)
 		op.engine.reportTransition(ctx, ev, w, err, op)

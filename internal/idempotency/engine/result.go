@@ -73,6 +73,8 @@ func (eng *Engine) encodeResult(
 		return res, nil
 	}
 	defer safecall.Recover(&err, "the ResultStorage")
+	// ctx may come from an outer operation's step (a provider call), whose guard blocks repeated HTTP requests so that
+	// none pays twice. The storage's requests must be exempt.
 	return eng.cfg.Results.EncodeResult(retryguard.WithoutGuard(ctx), eng, *rec, writer, res)
 }
 
@@ -97,7 +99,8 @@ func withoutBody(res store.Result, why string) store.Result {
 	return store.Result{Status: res.Status, Omitted: why, Replay: res.Replay, ValidUntil: res.ValidUntil}
 }
 
-// filterForReplay copies the parts of a result that duplicates may see.
+// filterForReplay copies the parts of a result that duplicates may see. It clears the fields that describe how the body
+// is stored, which only the ResultStorage may set.
 func (eng *Engine) filterForReplay(res store.Result) store.Result {
 	res = *res.Clone()
 	res.ValidUntil = res.ValidUntil.UTC().Truncate(time.Millisecond)
@@ -265,7 +268,8 @@ func (op *Operation) finalizeResult(ctx context.Context, res *store.Result) {
 	*res = op.engine.prepareResult(ctx, op.claimedRecord, op.owner, *res)
 }
 
-// CompleteInTx makes the completion part of the transaction that join returns.
+// CompleteInTx makes the completion part of the transaction that join returns. It notes errors that come from a
+// misconfiguration, so that a bad deploy does not use up every message's attempts.
 func (op *Operation) CompleteInTx(join func(store.Store, store.Transaction) (store.Transaction, error)) error {
 	op.mu.Lock()
 	defer op.mu.Unlock()

@@ -98,7 +98,8 @@ func (op *Operation) DeclineCount() int {
 func (op *Operation) InStep() bool { return op.activeSteps.Load() > 0 }
 
 // startStep saves the outcomes of earlier steps, records this one, and returns its key.
-// It writes nothing if the rules need no step record, as for a Call under SameKey: see rules.skipsFirstStepWrite.
+// seen names the steps whose outcomes this attempt has got, so that the rules can reject a retry that bypasses one. A
+// first step needs no write if a crash only leads to a safe rerun, as for a Call under SameKey.
 func (op *Operation) startStep(ctx context.Context, step string, seen []string) (key string, err error) {
 	if ctx.Err() != nil { // The write below may be skipped, and then nothing else would notice.
 		return "", context.Cause(ctx)
@@ -114,6 +115,7 @@ func (op *Operation) startStep(ctx context.Context, step string, seen []string) 
 		// The store responded too late. Another worker may already have concluded that nothing was started.
 		return "", op.lease.expiryCause()
 	}
+	// A reconciler raises VoidGeneration when it has the provider block the earlier keys, so a retry gets a new one.
 	return op.rec.DownstreamKey(step, op.rec.Downstream.VoidGeneration), nil
 }
 
@@ -169,6 +171,7 @@ func (op *Operation) abortStep(ctx context.Context, earlier store.Step, err erro
 func (op *Operation) runEffect(ctx context.Context, name, key string, effect EffectFunc) (store.Step, error) {
 	// An HTTP client that retries by itself could pay twice within one step. So retryguard watches the requests made
 	// with stepCtx. It blocks a second one to a host, unless the provider deduplicates or the Recovery allows repeats.
+	// It cannot see a request with another context, or one from a client that does not use net/http.
 	blockRetries := op.engine.cfg.Recovery.BlocksHTTPRetries(op.key.Operation, name)
 	stepCtx, guard := retryguard.WithGuard(ctx, blockRetries)
 	defer guard.End() // The effect may panic.
@@ -235,7 +238,7 @@ func (op *Operation) trackStepForObserver(m store.Step) {
 
 // classifyStep says how a step has ended. The zero Step means that it is in doubt. An error that claims "no effect" is
 // believed only if the HTTP requests that were seen agree, because an SDK's hidden earlier try may have paid. An Epoch
-// of 1 asks for a new idempotency key at the provider.
+// of 1 asks for a new idempotency key, because the provider would replay its cached error for the old one.
 func classifyStep(id string, err error, requests retryguard.RequestCounts) (store.Step, error) {
 	v, _ := classifyError(err)
 	_, saysNeverLeft := errors.AsType[*retryguard.NeverSentError](err)

@@ -25,6 +25,7 @@ func (m *stateMachine) claim(e Claim) Decision {
 		return m.reject(rejectTooOld)
 	}
 	if m.isRecordAbsent() {
+		// Under Lookup, the claim of a consumer.Call also starts its single step, which saves a write.
 		return m.decideWrite(m.startOnlyStepOnClaim(m.newRecord(e), e), outcome.Claimed)
 	}
 	if !m.isSameRequest(e) {
@@ -112,7 +113,8 @@ func (m *stateMachine) rerunIfSafe(next *store.Record, e Claim, last codedReason
 		// workers forever.
 		return m.decideWrite(m.toExhausted(next, last.text), outcome.Exhausted).withReasonCode(last.code)
 	}
-	// After a deploy, this worker's handler may not know the recorded steps, and would repeat their effects.
+	// After a deploy, this worker's handler may not know the recorded steps, and would repeat their effects. Its
+	// claim is then rejected but counted, so an operator is alerted if no compatible worker comes.
 	if why := checkHandlerCompatible(next, e); why.code != "" {
 		return m.deferToOtherWorkerVersion(next, why)
 	}
@@ -125,7 +127,7 @@ func markInDoubtAfterCrash(next *store.Record) *store.Record {
 	if !mayHaveUnrecordedEffect(next) {
 		return next
 	}
-	next.Doubt = store.DoubtOpen
+	next.Doubt = store.DoubtOpen // Open: nobody has asked the provider since this attempt.
 	if next.Recovery.HandlerKind == store.HandlerCall && len(next.Steps) == 0 {
 		// A consumer.Call is one step (a call to a provider) with the operation's name. SameKey and AtLeastOnce don't
 		// record its start, so record now which step is in doubt. Otherwise, if a deploy adds a step before it, that
@@ -146,6 +148,7 @@ func (m *stateMachine) startNextAttempt(next *store.Record, e Claim) *store.Reco
 	next.Recovery.Transactional = e.Transactional
 	next.Recovery.HandlerKind = e.HandlerKind
 	next.Recovery.ReconcileGroup = e.ReconcileGroup
+	// A repeat is known to be harmless only if every attempt was a consumer.Job under AtLeastOnce.
 	next.Recovery.RepeatableJob = next.Recovery.RepeatableJob && e.isRepeatableJob()
 	next.Lease.Trace = e.Trace
 	next.Lease.Owner = e.Owner
@@ -156,7 +159,7 @@ func (m *stateMachine) startNextAttempt(next *store.Record, e Claim) *store.Reco
 		next.Labels = maps.Clone(e.Labels)
 	}
 	next.Reason = ""
-	markInDoubtAgain(next)
+	markInDoubtAgain(next) // An earlier finding of "no effect" does not cover this attempt.
 	endAttemptSteps(next)
 	if i := interruptedStepIndex(next); i >= 0 {
 		next.Steps[i].DeclineReason = "" // The decline applies only to the attempts so far.
@@ -192,7 +195,8 @@ func (m *stateMachine) isSameRequest(e Claim) bool {
 		return true
 	}
 	// RedirectedTo first holds a hash without the URL, and the full fingerprint once the redirected request has
-	// claimed. Role must match too: an HTTP route may complete a key when it has only queued the work for a consumer.
+	// claimed. Role (consumer, HTTP route or producer) must match too: an HTTP route may complete a key when it has
+	// only queued the work for a consumer.
 	to := m.rec.RedirectedTo
 	return m.rec.Role == e.Role && (e.matchesFingerprint(m.rec.Fingerprint) ||
 		to != "" && (e.matchesFingerprint(to) || to == e.DigestWithoutURL))

@@ -25,21 +25,21 @@ type Event interface {
 type Claim struct {
 	Owner       string // made fresh for each claim
 	Fingerprint string
-	Role        store.Role
+	Role        store.Role // keeps a worker from taking an HTTP route's "accepted" for finished work
 	// Fingerprint hashes the request, to detect a key that is reused for a different one. EquivalentFingerprints holds
 	// its hashes under older settings, so that a duplicate still matches after those have changed.
 	EquivalentFingerprints []string
 	// DigestWithoutURL is the digest of an HTTP request's method and body alone. It recognizes a client that follows a
 	// redirect, and so sends the same key to another URL.
 	DigestWithoutURL string
-	RecoveryName     string // see [store.Recovery].Name
+	RecoveryName     string // such as "Lookup"; only for display
 	Mode             store.RecoveryMode
 	Transactional    bool
-	HandlerKind      store.HandlerKind
+	HandlerKind      store.HandlerKind // whether all effects are in steps, which a deploy may change between attempts
 	IsJob            bool              // the handler is a consumer.Job, which cannot have steps
-	ReconcileGroup   string            // see [store.Recovery].ReconcileGroup
+	ReconcileGroup   string            // the caller's queue, topic or service; others' reconcilers skip the record
 	Trace            string            // see [store.Lease].Trace
-	MessageID        string            // see [engine.ClaimRequest]
+	MessageID        string            // the broker's id; tells a redrive from the message that used up the attempts
 	Labels           map[string]string // nil keeps those of an earlier claim
 	// StepReliesOnKey says that the caller relies on the provider to deduplicate the record's interrupted step by its
 	// key, although it has lookup functions.
@@ -86,7 +86,7 @@ type Complete struct {
 // FailPermanently records that no retry can help the operation.
 type FailPermanently struct {
 	Owner        string
-	MessageID    string // see [engine.ClaimRequest]
+	MessageID    string // see [Claim]
 	Reason       string
 	StepOutcomes []store.Step
 	Result       *store.Result // the response for duplicates, if there is one
@@ -102,7 +102,7 @@ const (
 	// CauseNotCommitted: the handler says that this attempt had no effect beyond its completed steps.
 	CauseNotCommitted
 	CauseNeverStarted // the handler was never started; not counted
-	// CauseWithdrawn: a claim whose response never came: see rule 2 of [store.Store]; not counted.
+	// CauseWithdrawn: the store never responded to the claim, which may have landed or may yet land; not counted.
 	CauseWithdrawn
 )
 
@@ -115,7 +115,7 @@ func (c ReleaseCause) String() string {
 type ReleaseClaim struct {
 	Owner     string
 	Cause     ReleaseCause
-	MessageID string // see [engine.ClaimRequest]
+	MessageID string // see [Claim]
 	Reason    string
 	// Draining means that the worker was stopping. The attempt is not counted, because a deployment is no failure.
 	Draining bool
@@ -157,7 +157,8 @@ type BeginReconcile struct {
 	Token     string // empty if no lookup follows: the record only goes on the attention list
 	Lease     time.Duration
 	VoidsKeys bool // the reconciler makes the provider reject the idempotency keys sent so far
-	// ReconcileGroup and ReliesOnKey say which records the reconciler can resolve: see [CanReconcile].
+	// ReconcileGroup and ReliesOnKey must match the record: see [CanReconcile]. ReliesOnKey says that the reconciler
+	// counts on the provider to deduplicate a retry, instead of asking it what happened.
 	ReconcileGroup string
 	ReliesOnKey    bool
 	// FlagUnsent takes no lease. It only puts a completed record on the list of unsent outbox messages.

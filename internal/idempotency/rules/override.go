@@ -71,7 +71,8 @@ func (m *stateMachine) correctResult(e OperatorOverride) Decision {
 // records, derive many more keys.
 const MaxLostKeyRotations = 4
 
-// allowRetry begins a new series of attempts. The old owner can no longer report.
+// allowRetry begins a new series of attempts. NewOwner is a token that no worker holds, so a late result
+// from the last claim's owner is rejected.
 func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	if m.rec.State == store.StateCompleted {
 		return m.reject(terminalRejectReason(m.rec))
@@ -88,7 +89,8 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 		next.Attention.Reasons |= store.AttentionUnknown
 	}
 	// Unless the effects are known, Doubt must be set. It keeps a later decline from ending the record as failed, which
-	// would promise that nothing happened.
+	// would promise that nothing happened. DoubtResolved is still doubt: the operator has found no effect, but a
+	// request may be in flight.
 	if effectsAreKnown(m.rec) {
 		rotateDownstreamKeys(next)
 	} else {
@@ -101,7 +103,7 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	// and would repeat them. By allowing the retry, the operator confirms that it does, so checkHandlerCompatible must
 	// now let it run.
 	if WasPlainHandlerRejected(m.rec) {
-		next.Recovery.HandlerKind = store.HandlerPlain
+		next.Recovery.HandlerKind = store.HandlerPlain // the new handler's kind, which need not use steps
 	}
 	return m.decideWrite(m.toRetryable(next, e.Reason, 0), outcome.Applied)
 }
@@ -132,7 +134,7 @@ func rotateDownstreamKeys(next *store.Record) {
 // markOutboxDrained records that no outbox message waits any more, so that the record can expire.
 func (m *stateMachine) markOutboxDrained(next *store.Record) *store.Record {
 	next.Outbox.SentAt = m.now
-	next.Outbox.Listed = false
+	next.Outbox.Listed = false // It leaves the store's index of unsent messages.
 	next.Attention.At = time.Time{}
 	trimTerminalRecord(next)
 	// A record has no expiry while its messages are unsent.

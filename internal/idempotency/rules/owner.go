@@ -20,8 +20,8 @@ import (
 //   - hasStartedStep: this attempt began a step, and has no definite result for it.
 //   - MayHaveEffect: the field Doubt is set, because an attempt may have had an effect beyond the completed steps.
 //
-// Doubt is carried from one attempt to the next, and does not by itself stop retries. The state "unknown" does: nothing
-// runs until a reconciler, an operator or the owner's late report supplies the outcome.
+// Doubt is carried from one attempt to the next, and does not by itself stop retries. The state "unknown" does: no new
+// attempt starts until a reconciler, an operator or the owner's late report supplies the outcome.
 //
 // A record that must not fail is retried, or becomes unknown, or is exhausted: its message is dead-lettered, an
 // operator is alerted, and a redrive may run it again. A repeatable job (a consumer.Job under AtLeastOnce) can also be

@@ -152,7 +152,7 @@ func WithStepOutcomes(rec *store.Record, ends []store.Step) *store.Record {
 		}
 		stepRec, doubtful := &next.Steps[i], interruptedStepIndex(next)
 		switch {
-		// A recorded end is final.
+		// A report cannot change a completed or declined step.
 		case stepRec.State == store.StepCompleted, stepRec.State == store.StepDeclined:
 		case end.State == store.StepCompleted:
 			completeStep(stepRec, end.ProviderID)
@@ -194,7 +194,7 @@ func (m *stateMachine) handleLateOutcome(owner string, ends []store.Step) Decisi
 	switch {
 	case !m.isOwner(owner) && hasConflictingProviderID(m.rec, ends):
 		d.Incident = outcome.IncidentEffectByLostOwner
-	// The report adds no effect, or somebody has completed this worker's record, so nothing will run again.
+	// There is nothing to record: the report adds no completed step, or somebody has completed this worker's record.
 	case !hasNewCompletedStep(m.rec, ends), m.isOwner(owner) && m.rec.State == store.StateCompleted:
 	case m.isRecordAbsent() || !m.isOwner(owner):
 		d.Incident = outcome.IncidentEffectByLostOwner

@@ -47,7 +47,7 @@ func (m *model) takeBackup() bool {
 
 // restoreWithPartialStatement uses a statement that lacks the payments from before the backup. The guide demands a
 // statement that reaches back to the oldest unfinished record, so this is allowed only if the backup's record had
-// ended.
+// ended. The mistake ImportsDoubtAsFailure includes trusting such a statement for any record.
 func (m *model) restoreWithPartialStatement() bool {
 	if m.backup.payments == 0 {
 		return false
@@ -89,7 +89,7 @@ func (m *model) restoreBackup(skip int) bool {
 // epoch is a counter in the idempotency keys that the provider gets, which an operator's retry can raise.
 func highestRetiredKeyEpoch(rec *store.Record) int {
 	if rec.State == store.StateAbsent {
-		return rules.MaxLostKeyRotations
+		return rules.MaxLostKeyRotations // The epoch is lost, so a retry after an import skips this many.
 	}
 	return rec.Downstream.KeyEpoch
 }

@@ -13,6 +13,8 @@ import (
 //
 // A step is one recorded provider call. A Call is a handler that is exactly one step, and a Job has none. A step
 // "relies on its key" if a repeat is safe only because the provider deduplicates it.
+//
+// Lease tokens are constants: claimant for a new claim, owner once it has won, and nobody for one that no worker holds.
 
 // A hashableRuleEvent is a [rules.Event] in a form that can be the key of a map.
 type hashableRuleEvent struct {
@@ -21,7 +23,7 @@ type hashableRuleEvent struct {
 	stepsPassed    uint8 // for startStep: how many steps precede this one
 	stepOutcomes   unsavedStepOutcomes
 	hasOwnDelivery bool // for beginReconcile: this version's worker has received a message with the key
-	givesUp        bool // for an error: the handler has wrapped it in GiveUp
+	givesUp        bool // for an error: the handler has wrapped it in GiveUp, to end the operation for good
 }
 
 // An eventKind is a write to the record. The order of the constants tells decideByRules who makes it.
@@ -36,11 +38,11 @@ const (
 	startStep
 	renew
 	complete
-	plainError
+	plainError       // an unmarked error, which leaves open whether there was an effect
 	skippedStepError // the error that replaces the success of a handler that has called none of the started steps
-	notCommitted
-	permanent
-	unknown
+	notCommitted     // an error that promises no effect, and allows a retry
+	permanent        // an error that promises no effect, and that no retry can fix
+	unknown          // an error that declares the outcome unknown
 
 	// Events of a reconciler, which asks the provider about an unknown outcome.
 	addToAttentionList
@@ -111,7 +113,7 @@ func workerEvent(e hashableRuleEvent, v Version, rec *store.Record) rules.Event 
 			Mode: v.Recovery.mode(), HandlerKind: v.handlerKind(), IsJob: v.Handler == Job,
 			StepReliesOnKey: v.hasStep(inDoubt) && v.Recovery.reliesOnKey(inDoubt),
 		}
-		// A Call's claim may also start its step, so it must say how long the provider remembers that step's key.
+		// A Call's claim may also start its step, refund, so it must say how long the provider remembers the key.
 		if v.Handler == Call && v.Recovery.reliesOnKey(refund) {
 			c.KeyTTL = keyTTL
 		}
@@ -240,7 +242,8 @@ func (m *model) decideByRules(id recordID, e hashableRuleEvent) ruleDecision {
 }
 
 // dependsOnReasonCode reports whether a decision may depend on the record's reason code. Only an operator's allow-retry
-// reads it, to learn which handler was rejected, and whether a terminated job may have had an effect.
+// reads it, to learn whether a claim was rejected because its handler may lack the steps that another version began,
+// and whether a terminated job may have had an effect. Overrides is how many allow-retries the scenario permits.
 func (m *model) dependsOnReasonCode(rec *store.Record) bool {
 	return m.Overrides > 0 && (rules.EndedInDoubt(rec) || rules.WasPlainHandlerRejected(rec) ||
 		rules.WasJobHandlerRejected(rec))

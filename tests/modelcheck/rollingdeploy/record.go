@@ -83,13 +83,13 @@ func newDecisionCache() *decisionCache {
 func (c *decisionCache) internRecord(rec store.Record) recordID {
 	rec = rec.Clone()
 	rec.Result = nil
-	rec.Lease.Fence = 0
+	rec.Lease.Fence = 0 // It counts the claims.
 	rec.Reconcile.Attempts = 0
 	rec.Reason = ""
 	rec.EndedAt = time.Time{}
 	rec.EndedBy = ""
 	rec.DecidedAt = time.Time{}
-	rec.Retry.Restarts = 0              // It also lifts the age check, but no claim of this model has an age.
+	rec.Retry.Restarts = 0              // An operator's restart lets a too old message run, but none is old here.
 	rec.Lease.HeartbeatAt = time.Time{} // It only delays a lookup, and here no request is ever in flight.
 	if rec.State != store.StateInProgress {
 		rec.Lease.LockedUntil = time.Time{}
@@ -115,6 +115,7 @@ func (c *decisionCache) internRecord(rec store.Record) recordID {
 		id = recordID(len(c.entries)) //nolint:gosec // Memory ends long before.
 		c.ids[text] = id
 		e := &cachedRecord{Record: rec}
+		// VoidGeneration is a part of each key. It rises when a reconciler has the provider block the earlier keys.
 		for s := range stepCount {
 			e.keys[s] = c.internKey(rec.DownstreamKey(s.String(), rec.Downstream.VoidGeneration))
 		}
