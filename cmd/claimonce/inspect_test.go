@@ -94,7 +94,7 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 		s.wantState(keyOf("order-declined"), store.StateUnknown)
 		s.wantSays("list --attention", "the account is closed (but")
 		s.wantSays("inspect order-declined -o refund -t acme",
-			"(but an earlier attempt may have taken effect)", "A retry was allowed before, and it ran again",
+			"(but an earlier attempt may have taken effect)", "A retry was allowed before, and it may have run again",
 			"until an operator resolves it")
 		s.does("terminate --verified order-declined -o refund -t acme --reason unpaid --yes", 0)
 		s.wantState(keyOf("order-declined"), store.StateTerminated)

@@ -55,7 +55,7 @@ func (r *Reconciler) Backlog() Backlog {
 	lists := cmp.Or(r.firstOperationReconciler().lastListCount.Load(), &backlogFromLists{})
 	scan := cmp.Or(r.firstOperationReconciler().lastScanCount.Load(), &backlogFromScan{})
 	b := Backlog{ListedAt: lists.EndedAt, ScannedAt: scan.EndedAt}
-	for _, res := range r.resolvers {
+	for _, res := range r.operationReconcilers {
 		listed, lost := lists.ByOperation[res.operation].withJobsEscalated(), scan.ByOperation[res.operation]
 		b.Listed += listed.Listed
 		b.NeedsOperator += listed.NeedsOperator
@@ -96,14 +96,14 @@ func (r *Reconciler) setBacklogFromList(last backlogFromLists) {
 	}
 	// The time is from the clock that stamps the records (the engine's), but Fresh compares it with time.Now.
 	last.EndedAt = toLocalClock(r.firstOperationReconciler().engine, last.EndedAt)
-	for _, res := range r.resolvers {
+	for _, res := range r.operationReconcilers {
 		res.lastListCount.Store(&last)
 	}
 }
 
 // setBacklogFromScan is like setBacklogFromList.
 func (r *Reconciler) setBacklogFromScan(last backlogFromScan) {
-	for _, res := range r.resolvers {
+	for _, res := range r.operationReconcilers {
 		res.lastScanCount.Store(&last)
 	}
 }

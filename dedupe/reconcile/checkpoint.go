@@ -58,7 +58,7 @@ type leaderLease struct {
 func newCheckpoint(r *Reconciler) *sharedCheckpoint {
 	first := r.firstOperationReconciler()
 	same := fmt.Appendf(nil, "%d %d", first.cfg.ScanInterval, first.tuning.ScanSegments)
-	for _, res := range r.resolvers {
+	for _, res := range r.operationReconcilers {
 		hasLookups, sends := res.hasLookups(), res.engine.Config().Sender != nil
 		same = fmt.Appendf(same, " %q %q %t %t %d",
 			res.operation, res.reconcileGroup, hasLookups, sends, res.tuning.AttentionPollInterval)

@@ -65,7 +65,7 @@ type passCoordinator struct {
 // the lease. drain waits until no work is due or running.
 func (pc *passCoordinator) startQueueWorkers(ctx, workCtx context.Context) (drain func()) {
 	draining := make(chan struct{})
-	for _, r := range pc.resolvers {
+	for _, r := range pc.operationReconcilers {
 		pc.inFlight.Go(func() { r.processDelayQueue(ctx, workCtx, draining) })
 	}
 	return func() {
@@ -103,7 +103,7 @@ func (pc *passCoordinator) run(ctx, workCtx context.Context) {
 // setFollowing tells each operation's reconciler whether another process leads. A follower whose lookups keep failing
 // lets the leader retry them first.
 func (pc *passCoordinator) setFollowing(following bool) {
-	for _, r := range pc.resolvers {
+	for _, r := range pc.operationReconcilers {
 		r.isFollower.Store(following)
 		if !following { // Earlier failures are no reason to give up a new lease.
 			r.failedLookups.Store(0)
@@ -274,8 +274,8 @@ func (t *leaderTerm) renewLeaseLoop(ctx context.Context, ended <-chan struct{}) 
 // a scheduled job that soon exits, while Run keeps polling.
 func (t *leaderTerm) shouldYieldLease() bool {
 	unhealthy := t.scan.failures.Load() > 0 || t.Backlog().HungLookups > 0 ||
-		slices.ContainsFunc(t.resolvers, (*operationReconciler).lookupsAreFailing) ||
-		slices.ContainsFunc(t.resolvers, (*operationReconciler).sendsAreFailing)
+		slices.ContainsFunc(t.operationReconcilers, (*operationReconciler).lookupsAreFailing) ||
+		slices.ContainsFunc(t.operationReconcilers, (*operationReconciler).sendsAreFailing)
 	return t.isRunOnce || t.lists.failing.Load() ||
 		unhealthy && time.Since(t.startedAt) >= t.scaledPollInterval(minTermIntervals)
 }

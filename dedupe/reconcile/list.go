@@ -30,7 +30,7 @@ import (
 // record that counts as NeedsOperator ("left to operators") is meant to page somebody.
 //
 // The pass serves Reconciler.Run, which polls forever, and Reconciler.RunOnce, a scheduled job that may have a
-// deadline. resolvers holds one operationReconciler for each operation name that they serve, such as "refund".
+// deadline. There is one operationReconciler for each operation name that they serve, such as "refund".
 
 const (
 	// listPageSize is how many keys of a list are asked for at a time.
@@ -144,7 +144,7 @@ func (pc *passCoordinator) newListPass(from listProgress) *attentionListPass {
 	} else {
 		p.Restarted = !from.Position.LastPageAt.IsZero()
 	}
-	for _, r := range pc.resolvers {
+	for _, r := range pc.operationReconcilers {
 		p.processors[r] = &candidatePassProgress{}
 		p.processors[r].resumeAfter.Store(new(from.ResumeAfter[r.operation]))
 	}
@@ -156,7 +156,7 @@ func (pc *passCoordinator) newListPass(from listProgress) *attentionListPass {
 func (p *attentionListPass) run(ctx, workCtx context.Context) (pause time.Duration, _ error) {
 	defer p.snapshotForCheckpoint()
 	began, seesAllUnsent := time.Now(), !p.InUnsentList
-	for _, r := range p.resolvers {
+	for _, r := range p.operationReconcilers {
 		p.candidates[r] = &candidateRecords{}
 	}
 	limited, cancel := withDeadlineFraction(ctx, p.deadline, 1, 2)

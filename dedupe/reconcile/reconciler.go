@@ -37,8 +37,9 @@ import (
 type Reconciler struct {
 	opaqueLookupIfDueFunc // lets a consumer call lookupIfDue
 
-	// resolvers are sorted by operation, so that every process names the checkpoint alike. There is at least one.
-	resolvers []*operationReconciler
+	// operationReconcilers are sorted by operation, so that every process names the checkpoint alike.
+	// There is at least one.
+	operationReconcilers []*operationReconciler
 }
 
 // opaqueLookupIfDueFunc lets a message that finds its outcome unknown trigger the lookup at once. The wrapper keeps
@@ -88,7 +89,7 @@ func Join(parts ...*Reconciler) (*Reconciler, error) {
 	}
 	var all []*operationReconciler
 	for _, part := range parts {
-		all = append(all, part.resolvers...)
+		all = append(all, part.operationReconcilers...)
 	}
 	slices.SortFunc(all, func(a, b *operationReconciler) int { return strings.Compare(a.operation, b.operation) })
 	var p configcheck.Problems
@@ -114,7 +115,7 @@ func storesDiffer(a, b store.Store) bool {
 }
 
 func newReconciler(resolvers ...*operationReconciler) *Reconciler {
-	r := &Reconciler{resolvers: resolvers}
+	r := &Reconciler{operationReconcilers: resolvers}
 	r.opaqueLookupIfDueFunc = *engine.WrapOpaque[opaqueLookupIfDueFunc](engine.LookupIfDueFunc(func(ctx context.Context,
 		rec store.Record,
 	) bool {
@@ -206,11 +207,13 @@ func (r *Reconciler) Check(ctx context.Context) error {
 
 // firstOperationReconciler returns the resolver whose store and settings are used for the work that joined operations
 // share: polling the lists and scanning the table.
-func (r *Reconciler) firstOperationReconciler() *operationReconciler { return r.resolvers[0] }
+func (r *Reconciler) firstOperationReconciler() *operationReconciler {
+	return r.operationReconcilers[0]
+}
 
 // reconcilerForOperation returns nil for another operation.
 func (r *Reconciler) reconcilerForOperation(operation string) *operationReconciler {
-	for _, res := range r.resolvers {
+	for _, res := range r.operationReconcilers {
 		if res.operation == operation {
 			return res
 		}

@@ -50,7 +50,7 @@ func (p *tableScanPass) adjustRate(ctx context.Context) {
 	limits, rate := p.limits(), float64(minScanRate)
 	if p.checkpoint.holdsLease() { // Otherwise every process of the fleet may be scanning.
 		average := p.requiredRate()
-		rate = max(average, min(average*p.burst, limits.burstRate))
+		rate = max(average, min(average*p.dutyCycleFactor, limits.burstRate))
 	}
 	p.scanner.Rate = p.capRate(rate)
 	p.scanner.Parallel = limits.parallel

@@ -100,7 +100,7 @@ func (d *incidentDrill) stageIncident(ctx context.Context, p *provider) error {
 		})
 	}
 	for _, id := range p.payouts {
-		err = errors.Join(err, sendPayout(ctx, d.client, url, samplePayouts()[id]))
+		err = errors.Join(err, enqueuePayout(ctx, d.client, url, samplePayouts()[id]))
 	}
 	for seen := map[string]bool{}; err == nil && len(seen) < len(p.orders)+len(p.payouts); {
 		select {

@@ -42,8 +42,8 @@ func sendRefund(ctx context.Context, client *sqs.Client, url, key string) error 
 	return err
 }
 
-// sendPayout sends a payout, whose key is in its body.
-func sendPayout(ctx context.Context, client *sqs.Client, url string, p payout) error {
+// enqueuePayout sends a payout, whose key is in its body.
+func enqueuePayout(ctx context.Context, client *sqs.Client, url string, p payout) error {
 	body, _ := json.Marshal(p) // Strings never fail.
 	_, err := client.SendMessage(ctx, &sqs.SendMessageInput{
 		QueueUrl: &url, MessageBody: new(string(body)),

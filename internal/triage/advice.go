@@ -110,7 +110,7 @@ func (a *OperatorAdvice) explainUnknown(rec store.Record, now time.Time) {
 	// mean that a retry ran. Leave out a record that became unknown because its retry was refused: the provider might
 	// not have recognized the repeat. A stalled owner's late report can also cause both without a retry.
 	if rec.MayHaveEffect() && !rules.ProviderMayNotDedupe(&rec) {
-		a.addText("A retry was allowed before, and it ran again. The earlier attempt may still take effect.")
+		a.addText("A retry was allowed before, and it may have run again. The earlier attempt may still take effect.")
 	}
 	a.adviseProviderCheck(rec)
 }

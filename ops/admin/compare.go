@@ -160,7 +160,7 @@ func (c *Client) Compare(ctx context.Context, s Statement) (Comparison, error) {
 	}
 	job := tablescan.NewOperatorScan(ctx, eng, opts)
 	job.Query.OnUnreadable = run.reportUnreadableRecord
-	job.Prepare = run.prefilterScanPage
+	job.Prepare = run.compareScanPage
 	err := job.Run(ctx, func(page store.Page, _ tablescan.ResumePosition) error {
 		run.result.Scanned += page.Scanned
 		return nil

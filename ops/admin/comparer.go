@@ -108,9 +108,9 @@ func (c *statementComparer) diskSpillError() error {
 	return cmp.Or(c.spooledRecords.err, c.unbookedSteps.err)
 }
 
-// prefilterScanPage finds the records of a page that the statement mentions. Most have no line, and finding that out is
+// compareScanPage finds the records of a page that the statement mentions. Most have no line, and finding that out is
 // most of the work, so it runs for several pages at a time. Only commit changes the comparer.
-func (c *statementComparer) prefilterScanPage(_ context.Context, page store.Page) (commit func() error) {
+func (c *statementComparer) compareScanPage(_ context.Context, page store.Page) (commit func() error) {
 	mentioned := make([]bool, len(page.Records))
 	for i := range page.Records {
 		mentioned[i] = c.index.mentionsRecord(&page.Records[i])

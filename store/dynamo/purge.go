@@ -10,7 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/store/internal/strip"
+	"github.com/claimonce/claimonce/store/internal/recordscrub"
 )
 
 // maxConcurrentDeletes limits the calls that one Purge has in flight.
@@ -125,5 +125,5 @@ func (s *Store) deleteIf(
 // keeps its ids. Duplicates then get a result whose body is omitted as "archived". done is false if there is nothing to
 // remove, the result may still be needed, or the record has changed.
 func (s *Store) Strip(ctx context.Context, rec store.Record) (done bool, err error) {
-	return strip.RemoveUnneededData(ctx, s, rec)
+	return recordscrub.RemoveUnneededData(ctx, s, rec)
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/store/internal/strip"
+	"github.com/claimonce/claimonce/store/internal/recordscrub"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
@@ -46,7 +46,7 @@ func (s *Store) Remove(ctx context.Context, rec store.Record, expiredBy time.Tim
 // Export the record first. Strip removes the result, the labels and the provider's ids. A partially completed record
 // keeps its ids. done is false for any other record, or if the record has changed.
 func (s *Store) Strip(ctx context.Context, rec store.Record) (done bool, err error) {
-	return strip.RemoveUnneededData(ctx, s, rec)
+	return recordscrub.RemoveUnneededData(ctx, s, rec)
 }
 
 const deleteUnchangedSQL = `WITH deleted AS (

@@ -81,7 +81,7 @@ func appliedDefaults(t *testing.T) (configs map[string]reflect.Value, specialCas
 	configs = map[string]reflect.Value{
 		"consumer.Config":    read(worker, "routes.cfg"),
 		"consumer.Advanced":  read(worker, "routes.cfg"),
-		"reconcile.Config":   read(worker, "reconciler.resolvers.cfg"),
+		"reconcile.Config":   read(worker, "reconciler.operationReconcilers.cfg"),
 		"dedupe.Config":      read(client, "value.cfg"),
 		"idemhttp.Config":    read(middleware, "cfg"),
 		"sqs.Config":         read(source, "cfg"),

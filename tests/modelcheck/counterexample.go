@@ -99,7 +99,7 @@ func (m *model) describeMove(d move, names [3]int, before, after *worldState) st
 		}
 		text += fmt.Sprintf("%s → %s", d.verb, d.result)
 	}
-	if d.clock != right {
+	if d.clock != noSkew {
 		text += fmt.Sprintf(" (its clock is fast by %v)", d.clock.duration())
 	}
 	if before.record != after.record && d.actor != theTime {

@@ -30,12 +30,12 @@ type decisionCache struct {
 	apply  ApplyFunc
 	rules  rules.Rules
 	claim  rules.Claim // of every worker
-	events [progresses][verbs]rules.Event
+	events [stepReportCount][verbs]rules.Event
 
 	ids             map[abstractRecord]uint16
 	shapes          []abstractRecord
-	decisions       [][progresses][]ruleDecision
-	shapesAfterJump [][spans]uint16
+	decisions       [][stepReportCount][]ruleDecision
+	shapesAfterJump [][timeJumpCount]uint16
 	strandings      []cachedStuckVerdict
 }
 
@@ -55,8 +55,8 @@ type ownerAfterWrite uint8
 
 const (
 	unchanged ownerAfterWrite = iota
-	callers
-	nobodys
+	ownedByCaller
+	ownedByNobody
 )
 
 const nobody = "nobody" // the token that an operator's decision leaves
@@ -65,7 +65,7 @@ const nobody = "nobody" // the token that an operator's decision leaves
 type clockSkew uint8
 
 const (
-	right  clockSkew = iota
+	noSkew clockSkew = iota
 	fast             // by the most that the rules tolerate, maxClockSkew
 	farOff           // by far more
 	skews
@@ -105,8 +105,8 @@ func (dc *decisionCache) internRecord(s abstractRecord) uint16 {
 		id = uint16(len(dc.shapes)) //nolint:gosec // see above
 		dc.ids[s] = id
 		dc.shapes = append(dc.shapes, s)
-		dc.decisions = append(dc.decisions, [progresses][]ruleDecision{})
-		dc.shapesAfterJump = append(dc.shapesAfterJump, [spans]uint16{})
+		dc.decisions = append(dc.decisions, [stepReportCount][]ruleDecision{})
+		dc.shapesAfterJump = append(dc.shapesAfterJump, [timeJumpCount]uint16{})
 		dc.strandings = append(dc.strandings, unexamined)
 	}
 	return id
@@ -163,9 +163,9 @@ func (dc *decisionCache) decideUncached(id uint16, o eventWithCaller) ruleDecisi
 	a.newKeys = d.Next.Downstream.KeyEpoch > rec.Downstream.KeyEpoch
 	switch {
 	case d.Next.Lease.Owner == nobody: // An operator has decided, and the last worker has lost its ownership.
-		a.owner = nobodys
+		a.owner = ownedByNobody
 	case d.Next.Lease.Owner == mine && !o.isOwner: // The caller has taken the record over, or created it.
-		a.owner = callers
+		a.owner = ownedByCaller
 	}
 	return a
 }
@@ -177,10 +177,10 @@ const (
 	aTick timeJump = iota
 	aDay
 	aWindow
-	spans
+	timeJumpCount
 )
 
-func (j timeJump) length() time.Duration { return [spans]time.Duration{tick, day, window}[j] }
+func (j timeJump) length() time.Duration { return [timeJumpCount]time.Duration{tick, day, window}[j] }
 
 func (dc *decisionCache) recordAfterTimeJump(id uint16, s timeJump) uint16 {
 	if id == absent {

@@ -72,7 +72,8 @@ func anyProgress(r *rand.Rand) workerStepReport {
 	}
 	step := stepID(r.IntN(stepCount))
 	return workerStepReport{
-		step: step, end: stepOutcome(r.IntN(int(endings))), unsaved: step > reserve && r.IntN(2) == 0,
+		step: step, stepResult: stepOutcome(r.IntN(int(endings))),
+		previousStepUnsaved: step > reserve && r.IntN(2) == 0,
 	}
 }
 

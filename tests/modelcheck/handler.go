@@ -38,26 +38,26 @@ const (
 // A workerStepReport is what a worker tells the store about its steps. It still holds a step's outcome after a lease
 // renewal has saved it, like a real worker whose renewal got no response.
 type workerStepReport struct {
-	step    stepID
-	end     stepOutcome
-	unsaved bool // the previous step ended in this attempt, and no StartStep has saved that
+	step                stepID
+	stepResult          stepOutcome
+	previousStepUnsaved bool // the previous step ended in this attempt, and no StartStep has saved that
 }
 
-const progresses = stepCount * int(endings) * 2
+const stepReportCount = stepCount * int(endings) * 2
 
 // packBits numbers the possible reports from 0 to progresses-1, so that one can index the cache of decisions.
 func (r workerStepReport) packBits() uint8 {
-	return (uint8(r.step)*uint8(endings)+uint8(r.end))*2 + boolToInt(r.unsaved)
+	return (uint8(r.step)*uint8(endings)+uint8(r.stepResult))*2 + boolToInt(r.previousStepUnsaved)
 }
 
 // stepOutcomes returns the field StepOutcomes of the worker's events.
 func (r workerStepReport) stepOutcomes() (ends []store.Step) {
-	if r.unsaved { // A transfer follows only a completed reserve, and a release only a declined transfer.
+	if r.previousStepUnsaved { // A transfer follows only a completed reserve, and a release only a declined transfer.
 		ends = workerStepReport{
-			step: r.step - 1, end: [...]stepOutcome{transfer: stepCompleted, releaseHold: declined}[r.step],
+			step: r.step - 1, stepResult: [...]stepOutcome{transfer: stepCompleted, releaseHold: declined}[r.step],
 		}.stepOutcomes()
 	}
-	if r.end == notEnded {
+	if r.stepResult == notEnded {
 		return ends
 	}
 	end := [endings]store.Step{
@@ -65,7 +65,7 @@ func (r workerStepReport) stepOutcomes() (ends []store.Step) {
 		declined:      {State: store.StepDeclined, DeclineReason: text},
 		notStarted:    {State: store.StepNotStarted}, newKey: {State: store.StepNotStarted, Epoch: 1},
 		timedOut: {State: store.StepStarted},
-	}[r.end]
+	}[r.stepResult]
 	end.Name = r.step.String()
 	return append(ends, end)
 }
@@ -107,7 +107,7 @@ func (m *model) continueAfterStep(s *worldState, i int, end stepOutcome, does st
 	n := *s
 	next := &n.workers[i]
 	next.stage = running
-	next.workerStepReport = workerStepReport{step: w.step + 1, unsaved: true}
+	next.workerStepReport = workerStepReport{step: w.step + 1, previousStepUnsaved: true}
 	next.key = 0
 	next.mayDecline = false
 	m.emit(move{actor: int8(i), description: does}, n) //nolint:gosec // one of three
@@ -117,7 +117,7 @@ func (m *model) continueAfterStep(s *worldState, i int, end stepOutcome, does st
 func (m *model) returnFromHandler(s *worldState, i int, v eventKind, end stepOutcome, does string) {
 	n := *s
 	if !m.isJob() { // A job has no step whose end it could report.
-		n.workers[i].end = end
+		n.workers[i].stepResult = end
 	}
 	m.makeNextStoreCall(&n, i, v, does)
 }

@@ -18,7 +18,7 @@ import (
 //
 // The worker with the latest claim is the record's owner, and its report is the write of its attempt's outcome. A verb
 // is a kind of event. A shape is a record without the details that no rule reads, and the cache knows it by a number.
-// decide(number, verb, isOwner, clock) asks the real rules what an event would do; the clock "right" has no skew.
+// decide(number, verb, isOwner, clock) asks the real rules what an event would do.
 
 // An Invariant is a property that every history must keep. Invariants are bit flags.
 type Invariant uint32
@@ -134,9 +134,9 @@ func (dc *decisionCache) stepViolations(rec store.Record, o eventWithCaller, d r
 		p |= NoFalseNothing
 	}
 	// The verbs from fail to markUnknown report an attempt that did not succeed. If the owner has reached the transfer
-	// without storing that reserve has completed (unsaved), its report must store that, or a retry could reserve again.
+	// without storing that reserve has completed, its report must store that, or a retry could reserve again.
 	reports := o.isOwner && o.verb >= fail && o.verb <= markUnknown && next.state != store.StateCompleted
-	if reports && o.progress.unsaved && o.progress.step == transfer && !next.find(reserve).isCompleted() {
+	if reports && o.progress.previousStepUnsaved && o.progress.step == transfer && !next.find(reserve).isCompleted() {
 		p |= OwnerReportCounts
 	}
 	// A reconciler or an operator has confirmed the interrupted step. The next claim must win, or the rest of the
@@ -253,7 +253,7 @@ func (m *model) stepViolations(s *worldState, step stepID) (p Invariant) {
 	if at.effects == 0 || s.windowJustEnded {
 		return p
 	}
-	next := m.cache.decide(s.record, claim, false, right)
+	next := m.cache.decide(s.record, claim, false, noSkew)
 	claimable := next.outcome == outcome.Claimed
 	// These records say that a step that they don't show as completed had no effect. The exception is a terminated job
 	// whose record admits that it may have had one (endedInDoubt).
@@ -268,7 +268,7 @@ func (m *model) stepViolations(s *worldState, step stepID) (p Invariant) {
 	// key, so the rules must refuse to start it.
 	if m.Payout && claimable {
 		started := m.cache.decideWithStepProgress(workerStepReport{step: step}, next.next, startRenamedStep, true,
-			right)
+			noSkew)
 		if started.outcome == outcome.Applied {
 			p |= NoRename
 		}
@@ -308,12 +308,12 @@ func (dc *decisionCache) isStuckUnnoticed(id uint16) bool {
 	}
 	then := dc.recordAfterTimeJump(dc.recordAfterTimeJump(id, aDay), aDay)
 	if s.attentionReason == 0 { // It is not flagged yet, so the scan's beginReconcile must flag it.
-		a := dc.decide(then, beginReconcile, false, right)
+		a := dc.decide(then, beginReconcile, false, noSkew)
 		then = a.next
 		if !a.write || dc.shapes[then].attentionReason == 0 {
 			return true
 		}
 	}
-	a := dc.decide(then, operatorCompleted, false, right)
+	a := dc.decide(then, operatorCompleted, false, noSkew)
 	return !a.write || dc.shapes[a.next].state != store.StateCompleted
 }

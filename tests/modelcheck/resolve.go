@@ -29,7 +29,7 @@ func (m *model) reconcilerMoves(s *worldState, j int) {
 		}
 		for _, v := range m.possibleResolutions(a) {
 			n := *s
-			decided := m.applyDecision(&n, v, noWorker, right)
+			decided := m.applyDecision(&n, v, noWorker, noSkew)
 			n.reconcilers[j] = reconcilerState{}
 			m.emit(move{actor: theReconciler, verb: v, result: decided.outcome, broken: decided.broken}, n)
 		}
@@ -128,7 +128,7 @@ func (m *model) operatorMoves(s *worldState) {
 		m.hasUnrecordedEffect(s, releaseHold)
 	// The operator checks the provider once requests in flight should have arrived. A retryable record may no longer
 	// have the times for that wait, so there the model requires that nothing is in flight.
-	if m.cache.mayLookUpAtProvider(s.record, right) && (x.state != store.StateRetryable || !s.hasCallInFlight()) {
+	if m.cache.mayLookUpAtProvider(s.record, noSkew) && (x.state != store.StateRetryable || !s.hasCallInFlight()) {
 		if m.lastEffectHappened(s) {
 			m.exploreOperatorActions(s, operatorCompleted)
 		} else if !unrecorded { // The record shows every effect, so "nothing else happened" is true.
@@ -157,7 +157,7 @@ func (m *model) operatorMoves(s *worldState) {
 func (m *model) exploreOperatorActions(s *worldState, verbs ...eventKind) {
 	for _, v := range verbs {
 		n := *s
-		decided := m.applyDecision(&n, v, noWorker, right)
+		decided := m.applyDecision(&n, v, noWorker, noSkew)
 		if !decided.write {
 			continue
 		}

@@ -153,15 +153,15 @@ func (m *model) setRecord(s *worldState, record uint16, owner ownerAfterWrite, i
 	s.windowJustEnded = s.windowJustEnded && m.recordOf(s).expires <= relativeTime(2*maxClockSkew)
 	s.bumpRevision()
 	switch owner {
-	case callers:
+	case ownedByCaller:
 		s.setOwner(i)
-	case nobodys:
+	case ownedByNobody:
 		s.setOwner(noWorker)
 	case unchanged:
 	}
 }
 
-// possibleSkews returns the clocks that a caller may have: correct (right), ahead by the tolerated margin (fast), or
+// possibleSkews returns the clocks that a caller may have: correct (noSkew), ahead by the tolerated margin (fast), or
 // ahead by far more (farOff).
 func (m *model) possibleSkews(s *worldState) []clockSkew {
 	switch {
@@ -173,7 +173,7 @@ func (m *model) possibleSkews(s *worldState) []clockSkew {
 	return allClocks[:fast]
 }
 
-var allClocks = [...]clockSkew{right, fast, farOff} //nolint:gochecknoglobals // a table
+var allClocks = [...]clockSkew{noSkew, fast, farOff} //nolint:gochecknoglobals // a table
 
 func (m *model) recordOf(s *worldState) *abstractRecord { return &m.cache.shapes[s.record] }
 

@@ -50,7 +50,7 @@ func (m *model) workerMoves(s *worldState, i int) {
 // sees equivalent states as one. The lease's age matters only after a claim or a StartStep.
 func (w *workerState) setNextStoreCall(v eventKind) {
 	if w.stepStarted && v != startStep {
-		w.end = notStarted // The handler has returned before its step.
+		w.stepResult = notStarted // The handler has returned before its step.
 	}
 	w.stepStarted = false
 	w.stage = calling
@@ -178,15 +178,15 @@ func (m *model) callStore(s *worldState, i int) {
 		m.handleStoreResponse(&n, i, ruleDecision{
 			write: true, outcome: m.storeCallOutcome(s, w.pendingEvent), next: s.record,
 		},
-			right)
+			noSkew)
 		m.abandonClaim(s, i)
 		return
 	}
 	// The claim's first try is still in flight. The worker's retry stores the same record, or the worker gives up.
 	if w.pendingClaimRecord != 0 && !w.orphaned {
 		n := *s
-		m.setRecord(&n, w.pendingClaimRecord, callers, i)
-		m.handleStoreResponse(&n, i, ruleDecision{write: true, outcome: outcome.Claimed, next: n.record}, right)
+		m.setRecord(&n, w.pendingClaimRecord, ownedByCaller, i)
+		m.handleStoreResponse(&n, i, ruleDecision{write: true, outcome: outcome.Claimed, next: n.record}, noSkew)
 		m.abandonClaim(s, i)
 		return
 	}
@@ -262,9 +262,9 @@ func (m *model) abandonClaim(s *worldState, i int) {
 		v = withdraw
 	}
 	n := *s
-	a := m.applyDecision(&n, v, i, right)
+	a := m.applyDecision(&n, v, i, noSkew)
 	n.workers[i].endDelivery()
-	m.emit(storeCallMove(i, v, a, right), n)
+	m.emit(storeCallMove(i, v, a, noSkew), n)
 	n = *s
 	n.workers[i].endDelivery()
 	m.emit(move{actor: int8(i), description: "gives up its claim, and cannot say so"}, n) //nolint:gosec // one of three
@@ -298,13 +298,13 @@ func (m *model) handleStepStarted(s *worldState, i int, a ruleDecision) {
 	applied := a.outcome == outcome.Applied
 	if applied && a.write {
 		w.confirmedWriteAge = min(w.confirmedWriteAge, w.callAge)
-		w.unsaved = false
+		w.previousStepUnsaved = false
 	}
 	// The worker must not call the provider if the step was refused, or if the response came after its lease ended.
 	// Another worker may have taken over by then.
 	if !applied || w.confirmedWriteAge >= trusted {
 		w.setNextStoreCall(plainError)
-		w.end = notStarted
+		w.stepResult = notStarted
 		return
 	}
 	w.stage = acting
@@ -316,8 +316,9 @@ func (m *model) handleStepStarted(s *worldState, i int, a ruleDecision) {
 	// provider's refusal of this one proves nothing, and the step stays in doubt. Like the real worker, ask the rules
 	// how they would record a refusal. The trial renewal only carries that report; shapes holds the records by id.
 	if m.Payout {
-		rejected := m.cache.decideWithStepProgress(workerStepReport{step: w.step, end: declined}, s.record, renew, true,
-			right)
+		rejected := m.cache.decideWithStepProgress(workerStepReport{step: w.step, stepResult: declined}, s.record,
+			renew, true,
+			noSkew)
 		w.mayDecline = m.cache.shapes[rejected.next].find(w.step).state == store.StepDeclined
 	}
 }
@@ -329,7 +330,7 @@ func (m *model) deliverLateCalls(s *worldState, i int) {
 		n := *s
 		waits := !w.orphaned // If the worker has died or given up, the claim lands with a token that nobody holds.
 		record := w.pendingClaimRecord
-		m.setRecord(&n, record, nobodys, i)
+		m.setRecord(&n, record, ownedByNobody, i)
 		if waits {
 			n.setOwner(i)
 			n.workers[i].hasUnconfirmedWrite = true

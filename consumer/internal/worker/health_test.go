@@ -227,7 +227,7 @@ type idle struct{ worker.Processor }
 
 func (idle) Check(context.Context) error { return nil }
 
-func (idle) Start(context.Context) {}
+func (idle) OnWorkerStart(context.Context) {}
 
 // A worker is live from its first moment: before its first call it has not stood still for five minutes.
 func TestLiveFromTheStart(t *testing.T) {

@@ -231,7 +231,7 @@ func (d *Delivery) handleExtendResultLocked(calledAt time.Time, err error) {
 	case errors.Is(err, queue.ErrNotHeld):
 		d.markLostLocked(err)
 	case err != nil:
-		d.w.failuresOfLocked(d).extendFailures++
+		d.w.operationFailuresLocked(d).extendFailures++
 		const retriesPerPeriod = 4
 		d.extendAt = time.Now().Add(every / retriesPerPeriod)
 	}

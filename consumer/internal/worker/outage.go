@@ -41,7 +41,7 @@ type operationFailures struct {
 	extendFailures, settleFailures int64
 }
 
-func (w *Worker) failuresOfLocked(d *Delivery) *operationFailures {
+func (w *Worker) operationFailuresLocked(d *Delivery) *operationFailures {
 	t := w.failuresByOperation[d.Scope.Operation]
 	if t == nil {
 		t = &operationFailures{unavailableSince: map[string]time.Time{}}
@@ -113,7 +113,7 @@ func (w *Worker) logSlowdownLocked(c sched.FailureScope, now time.Time) {
 const failureTTL = 15 * time.Minute
 
 func (w *Worker) recordFailureLocked(d *Delivery, now time.Time) {
-	t := w.failuresOfLocked(d)
+	t := w.operationFailuresLocked(d)
 	if t.failingSince.IsZero() || !w.isOperationFailingLocked(t, now) {
 		t.failingSince = now
 	}
@@ -133,7 +133,7 @@ func (w *Worker) isOperationFailingLocked(t *operationFailures, now time.Time) b
 }
 
 func (w *Worker) recordProviderOutageLocked(d *Delivery, now time.Time) {
-	t := w.failuresOfLocked(d)
+	t := w.operationFailuresLocked(d)
 	since, known := t.unavailableSince[d.Scope.Tenant]
 	if !known {
 		since = now

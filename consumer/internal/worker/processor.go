@@ -14,8 +14,8 @@ import (
 type Processor interface {
 	// Check is called before the first receive. The worker retries every error except [queue.ErrMisconfigured].
 	Check(ctx context.Context) error
-	// Start is called once, after Check has passed. It may start background work with [Worker.Go].
-	Start(ctx context.Context)
+	// OnWorkerStart is called once, after Check has passed. It may start background work with [Worker.Go].
+	OnWorkerStart(ctx context.Context)
 	// NewJob makes the job for a delivery, and may set d.Key and d.Scope.
 	// It is called in order of arrival, on the receiver's goroutine, and must not block.
 	NewJob(d *Delivery) Job

@@ -176,7 +176,7 @@ func (c *chaosTest) start() *process {
 
 func (*process) Check(context.Context) error { return nil }
 
-func (*process) Start(context.Context) {}
+func (*process) OnWorkerStart(context.Context) {}
 
 func (p *process) PingStore(context.Context) error {
 	if p.s.storeDown.Load() {

@@ -200,7 +200,7 @@ func (w *Worker) untrackDeliveryLocked(d *Delivery, panicErr error) time.Time {
 	// show that their outage is over, so end it now.
 	w.endEmptyOutagesLocked(d.Scope)
 	if d.settlement.err != nil {
-		w.failuresOfLocked(d).settleFailures++
+		w.operationFailuresLocked(d).settleFailures++
 	}
 	w.settledCounts[d.settlement.Disposition]++
 	w.progressAt = time.Now()

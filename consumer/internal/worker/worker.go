@@ -116,7 +116,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	if err == nil {
 		w.initRun(ctx)
 		if ctx.Err() == nil {
-			w.processor.Start(ctx)
+			w.processor.OnWorkerStart(ctx)
 		}
 		w.receiveLoop(ctx)
 		stopped = time.Now()

@@ -61,13 +61,13 @@ type Operation struct {
 	unsavedSteps []store.Step    // what has become of the steps since the last write
 	lastWriteAt  time.Time       // when the last successful write was first sent, by this machine's clock
 
-	mu              sync.Mutex // guards the fields below it
-	steps           stepTracker
-	resultAdditions *store.Result // outbox messages and replay limits, to store with the result
-	tx              store.Transaction
-	ended           bool // the handler has returned, or was abandoned
-	onRejected      func(error) error
-	misconfig       *MisconfiguredCall
+	mu                 sync.Mutex // guards the fields below it
+	steps              stepTracker
+	resultAdditions    *store.Result // outbox messages and replay limits, to store with the result
+	tx                 store.Transaction
+	ended              bool // the handler has returned, or was abandoned
+	txRejectionToError func(error) error
+	misconfig          *MisconfiguredCall
 }
 
 func newOperation(eng *Engine, rec *store.Record, started time.Time) *Operation {

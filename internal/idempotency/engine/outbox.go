@@ -210,7 +210,7 @@ func (eng *Engine) decodeMessages(ctx context.Context, rec store.Record) ([]stor
 			store.ErrMisconfigured)
 	}
 	for i := range messages {
-		if err := eng.decodeMessage(ctx, rec.Key, i, &messages[i]); err != nil {
+		if err := eng.decodeOutboxMessage(ctx, rec.Key, i, &messages[i]); err != nil {
 			return nil, err
 		}
 	}
@@ -260,7 +260,7 @@ func (eng *Engine) callSender(ctx context.Context, d store.OutboxBatch) error {
 	return safecall.RunErrInGoroutine(func() error { return eng.cfg.Sender.Send(retryguard.WithoutGuard(ctx), d) })
 }
 
-func (eng *Engine) decodeMessage(ctx context.Context, key store.Key, n int, o *store.OutboxMessage) error {
+func (eng *Engine) decodeOutboxMessage(ctx context.Context, key store.Key, n int, o *store.OutboxMessage) error {
 	switch {
 	case eng.cfg.Results != nil:
 		return eng.cfg.Results.DecodeMessage(retryguard.WithoutGuard(ctx), key, n, o)

@@ -22,7 +22,8 @@ import (
 // recordOutcome writes the handler's result or error into the record, and fills r.
 //
 // The handler may have put its own writes into a database transaction (tx). That commits together with the completion,
-// or is discarded. If the database rejects it, the application's onRejected turns that error into the handler's.
+// or is discarded. If the database rejects it, the application's txRejectionToError turns that error into
+// the handler's.
 func (op *Operation) recordOutcome(ctx context.Context, res *store.Result, herr error, r *RunResult) {
 	if herr == nil {
 		defer op.discardTx(ctx)
@@ -34,7 +35,7 @@ func (op *Operation) recordOutcome(ctx context.Context, res *store.Result, herr 
 	ctx, cancel := op.outcomeWriteContext(ctx)
 	defer cancel()
 	op.mu.Lock()
-	tx, onRejected := op.tx, op.onRejected
+	tx, onRejected := op.tx, op.txRejectionToError
 	op.mu.Unlock()
 	tried := &casLoopState{tx: tx} // It remembers writes that got no response, to recognize one that has landed.
 	w, err := op.writeOutcome(op.withAttemptDetails(ctx, herr), ev, tried)

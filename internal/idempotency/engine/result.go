@@ -307,12 +307,13 @@ func (op *Operation) discardTx(ctx context.Context) {
 func (op *Operation) OnTxRejected(f func(err error) error) {
 	op.mu.Lock()
 	defer op.mu.Unlock()
-	op.onRejected = f
+	op.txRejectionToError = f
 }
 
 // mapTxRejection never returns nil: nothing was committed, so the operation must not count as done.
 func mapTxRejection(err error, onRejected func(error) error) (out error) {
-	// ErrAborted, as after a deadlock, is no fault of the handler's writes, so onRejected must not make it permanent.
+	// ErrAborted, as after a deadlock, is no fault of the handler's writes,
+	// so txRejectionToError must not make it permanent.
 	if onRejected == nil || errors.Is(err, store.ErrAborted) {
 		return err
 	}

@@ -160,7 +160,7 @@ func (m *stateMachine) startNextAttempt(next *store.Record, e Claim) *store.Reco
 	}
 	next.Reason = ""
 	markInDoubtAgain(next) // An earlier finding of "no effect" does not cover this attempt.
-	endAttemptSteps(next)
+	resetOrDoubtInterruptedStep(next)
 	if i := interruptedStepIndex(next); i >= 0 {
 		next.Steps[i].DeclineReason = "" // The decline applies only to the attempts so far.
 	}

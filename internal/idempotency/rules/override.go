@@ -124,7 +124,7 @@ func rotateDownstreamKeys(next *store.Record) {
 		next.Downstream.KeyEpoch = max(next.Downstream.KeyEpoch, MaxLostKeyRotations)
 	}
 	next.Downstream.KeyEpoch++
-	endAttemptSteps(next)
+	resetOrDoubtInterruptedStep(next)
 	if last := len(next.Steps) - 1; last >= 0 && next.Steps[last].State == store.StepDeclined {
 		// Try the declined call again. That is safe only for the last step: a later one may have compensated for it.
 		resetStep(&next.Steps[last])

@@ -232,11 +232,11 @@ func hasConflictingProviderID(rec *store.Record, ends []store.Step) bool {
 	})
 }
 
-// endAttemptSteps marks the interrupted step as in doubt or not started when an attempt ends, so set the record's Doubt
-// first. It then drops the steps that never started, with two exceptions. A step with an Epoch has moved on to a new
-// idempotency key, which the retry must use. A step with a later one behind it shows that the handler fell back to that
-// one.
-func endAttemptSteps(next *store.Record) {
+// resetOrDoubtInterruptedStep marks the interrupted step as in doubt or not started when an attempt ends, so set the
+// record's Doubt first. It then drops the steps that never started, with two exceptions. A step with an Epoch has moved
+// on to a new idempotency key, which the retry must use. A step with a later one behind it shows that the handler fell
+// back to that one.
+func resetOrDoubtInterruptedStep(next *store.Record) {
 	if i := interruptedStepIndex(next); i >= 0 && next.MayHaveEffect() {
 		next.Steps[i].State = store.StepInDoubt
 	} else if i >= 0 {

@@ -135,7 +135,7 @@ func (m *stateMachine) toRetryable(next *store.Record, reason string, delay time
 	next = clearResult(clearPreviousStateFields(next))
 	next.State = store.StateRetryable
 	next.Reason = reason
-	endAttemptSteps(next)
+	resetOrDoubtInterruptedStep(next)
 	// If no retry has come by Attention.At, the message may be lost, and a reconciler puts the record on the list. A
 	// record with Reasons is on the list already, and a future date would hide it.
 	next.Attention.At = m.nowPlus(max(delay, 0), m.AttentionAfter)

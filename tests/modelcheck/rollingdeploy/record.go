@@ -17,13 +17,13 @@ import (
 // The rules always see the same time. Time passes by moving the times of a record back. Short spans don't accumulate:
 // repeating aWhile never reaches keyTTL, and repeating aDay never reaches window, the retention period of a record.
 const (
-	lease     = time.Minute
-	aWhile    = 10 * time.Minute // every lease ends
-	someHours = 8 * time.Hour    // a key is remembered after one such span, and forgotten after two
-	keyTTL    = 12 * time.Hour   // of the provider, for an idempotency key
-	attention = 24 * time.Hour
-	aDay      = attention + time.Hour // the provider forgets its keys, and waiting records need an operator
-	window    = rules.DefaultWindow
+	lease          = time.Minute
+	aWhile         = 10 * time.Minute // every lease ends
+	someHours      = 8 * time.Hour    // a key is remembered after one such span, and forgotten after two
+	keyTTL         = 12 * time.Hour   // of the provider, for an idempotency key
+	attentionAfter = 24 * time.Hour
+	aDay           = attentionAfter + time.Hour // the provider forgets its keys, and waiting records need an operator
+	window         = rules.DefaultWindow
 )
 
 func fixedNow() time.Time { return time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC) }

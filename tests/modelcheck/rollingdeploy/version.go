@@ -167,7 +167,7 @@ func (v Version) rules() rules.Rules {
 // commonRules allow two attempts, so that short histories run out of attempts: see [Scenario].Exhausts.
 func commonRules() rules.Rules {
 	return rules.Rules{
-		Window: window, Lease: lease, MaxClockSkew: time.Second, MaxAttempts: 2, AttentionAfter: attention,
+		Window: window, Lease: lease, MaxClockSkew: time.Second, MaxAttempts: 2, AttentionAfter: attentionAfter,
 	}
 }
 

@@ -1,4 +1,4 @@
-package strip_test
+package recordscrub_test
 
 import (
 	"context"
@@ -7,13 +7,13 @@ import (
 
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/store/internal/strip"
+	"github.com/claimonce/claimonce/store/internal/recordscrub"
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
 func TestResponseOfAFailureIsNotKeptForever(t *testing.T) {
 	t.Parallel()
-	if !strip.HasRemovableData(store.Record{State: store.StateFailed, Result: &store.Result{Status: 402}}) {
+	if !recordscrub.HasRemovableData(store.Record{State: store.StateFailed, Result: &store.Result{Status: 402}}) {
 		t.Error("the result of a failure that never expires cannot be removed")
 	}
 }
@@ -60,12 +60,12 @@ func TestLabelsAndIDsAreNotKeptForever(t *testing.T) {
 		},
 	} {
 		s := &lastWrite{}
-		done, err := strip.RemoveUnneededData(t.Context(), s, c.rec)
+		done, err := recordscrub.RemoveUnneededData(t.Context(), s, c.rec)
 		s.rec.Revision = ""
 		if diff := testdiff.Diff(s.rec, c.want); err != nil || !done || diff != "" {
 			t.Errorf("%s: got %t and %v, want true and the stripped record %s", name, done, err, diff)
 		}
-		if strip.HasRemovableData(s.rec) {
+		if recordscrub.HasRemovableData(s.rec) {
 			t.Errorf("%s: would be stripped again", name)
 		}
 	}
@@ -79,7 +79,7 @@ func TestWhatIsStillNeededStays(t *testing.T) {
 		"expires": {State: store.StateCompleted, ExpiresAt: time.Unix(1, 0)},
 	} {
 		rec.Labels = map[string]string{"customer": "ann"}
-		if strip.HasRemovableData(rec) {
+		if recordscrub.HasRemovableData(rec) {
 			t.Errorf("%s: got stripped, want it left alone", name)
 		}
 	}
@@ -96,7 +96,7 @@ func TestOnlyACompletedRecordLosesItsDeclineReasons(t *testing.T) {
 		if _, err := s.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(time.Now()), rec); err != nil {
 			t.Fatal(err)
 		}
-		if done, err := strip.RemoveUnneededData(t.Context(), s, rec); !done || err != nil {
+		if done, err := recordscrub.RemoveUnneededData(t.Context(), s, rec); !done || err != nil {
 			t.Fatalf("%s: got %v and the error %v, want it stripped", state, done, err)
 		}
 		if got, err := s.Load(t.Context(), rec.Key); err != nil || got.Steps[0].DeclineReason != want {

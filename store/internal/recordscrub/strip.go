@@ -1,8 +1,8 @@
-// Package strip removes the result, the labels and the provider's ids of an exported record that never expires.
+// Package recordscrub removes the result, the labels and the provider's ids of an exported record that never expires.
 //
 // A finished record stays forever if a reconciler has made the provider permanently reject one of its idempotency keys,
 // because a new record would derive the same key again. No TTL removes such a record's data, so this package does.
-package strip
+package recordscrub
 
 import (
 	"context"
