@@ -86,10 +86,13 @@ func (j *deliveryJob) deadLetterRecordIdentity(settlement queue.Settlement) stri
 	if j.invalid != nil && j.invalid.Reason == deadletter.MalformedKey { // The worker used no key.
 		key.ID = ""
 	}
+	// A producer could forge an identity. So it has a hash of the claim's owner token, which producers never see.
 	id := dlqmeta.IdentityOf(key, j.leaseOwner)
 	id.CreatedAt = j.createdAt.UTC()
+	// A retry that only adds null fields is rejected as key reuse, but the tools must not advise a new key for it.
 	id.OnlyNullsAdded = settlement.Detail == dlqmeta.OnlyNullsAddedAdvice
 	// RunDeadline lets the tools warn that a worker would reject the redriven message as too old.
+	// Any text in AcceptOlderThanWindow turns that age check off.
 	if !j.createdAt.IsZero() && j.route.cfg.AcceptOlderThanWindow == "" {
 		id.RunDeadline = id.CreatedAt.Add(j.route.engine.Rules().MaxOperationAge())
 	}

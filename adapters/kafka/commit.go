@@ -18,7 +18,8 @@ import (
 
 // Records finish out of order, but Kafka stores one offset per partition. So the source commits the offset of the first
 // unfinished record, called the position. The commit's metadata string can carry a map of the finished offsets above
-// it, which the partition's next owner skips, and the due times of delayed retries.
+// it, which the partition's next owner skips, and the due times of delayed retries, also those inherited from earlier
+// owners.
 
 const (
 	// commitTimeout limits a commit with all its tries.
@@ -138,6 +139,8 @@ var errPartitionNotInResponse = errors.New("the broker's response omits this par
 func (s *Source) handleCommitResult(x partitionCommit, err error) (tooLarge bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// In a redrive, the source reads the dead-letter topic, and only the commit records which dead letters it has sent
+	// back. Keep the result, so that Close can report that the next redrive may send some again.
 	if d := s.redrives[x.part.topicPartition]; d != nil {
 		d.handleCommitResult(x, err)
 	}

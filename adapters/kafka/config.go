@@ -125,6 +125,8 @@ func (c Config) validate(topics []string) error {
 	p.AddIf(c.MaxRecords < 0 || c.MaxRecords > maxRecordsLimit,
 		"MaxRecords is %d; it must be positive, and at most %d (0 means the default)", c.MaxRecords, maxRecordsLimit)
 	p.AddIf(c.MaxBytes < 0, "MaxBytes is %d; it must be positive (0 means the default)", c.MaxBytes)
+	// The consumer checks Retention against its window: how long the store remembers an idempotency key. A record that
+	// outlives its key could run twice.
 	p.CheckMissingTimeUnit("Retention", c.Retention, time.Minute)
 	p.AddIf(c.Retention < 0, "Retention is %v; it must be positive (0 means what the broker says)", c.Retention)
 	return errors.Join(append(p, rejectReservedOptions(c.Options, reservedSourceOptions()))...)
@@ -198,7 +200,8 @@ func rejectReservedOptions(opts []kgo.Opt, reserved map[string]string) error {
 	return errors.Join(errs...)
 }
 
-// wrapGroupOptionError explains an error about group options. It comes from the second client, which joins no group.
+// wrapGroupOptionError explains an error about group options. kgo rejects them in clientForReadingOptions, whose client
+// has no group. Its own text would confuse a user who has set Config.Group.
 func wrapGroupOptionError(err error) error {
 	for part, instead := range map[string]string{
 		"autocommit options": "leave out DisableAutoCommit, AutoCommitCallback and the like: " +

@@ -101,7 +101,7 @@ func (s *Source) checkStillHeld(ctx context.Context, m *queue.Message, d *delive
 	switch {
 	case d.isHidden(time.Now()):
 		return nil
-	case d.visibilityRemaining() <= 0:
+	case d.visibilityRemaining() <= 0: // SQS hides a message for at most 12 hours after its receipt.
 		return s.wrapError("dead-letter a message of", errMaxVisibility)
 	}
 	return s.Extend(ctx, m)
@@ -227,6 +227,7 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, queueURL string)
 // a message to a FIFO dead-letter queue. Without a better time, assume the greatest age: a message that looks too young
 // could run again after its record has expired.
 func (s *Source) originalSentAt(d *delivery) time.Time {
+	// If SourceQueueRetention is set, the queue's timestamp was already moved back by that much on receipt.
 	if d.onlyQueueTimestamp && s.cfg.SourceQueueRetention == 0 && isFIFO(s.url) {
 		return d.sentAt.Add(-maxRetention)
 	}
@@ -239,6 +240,7 @@ func (d *delivery) redriveAttributes(sent time.Time, identity string) map[string
 		settlement: queue.Settlement{Identity: identity}, sentAt: sent, original: d.original.values,
 	}
 	all, err := l.mergeMetadata(l.claimonceAttributes())
+	// Parsing takes our time attribute out of original, unless it is unreadable.
 	if _, unreadable := l.original[deadletter.AttributeSentAt]; unreadable || err != nil {
 		// Don't overwrite an unreadable time with a valid one. The age is unknown, so the worker must reject it again.
 		return l.original

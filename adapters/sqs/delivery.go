@@ -200,7 +200,7 @@ func toQueueMessage(m *types.Message, d *delivery) *queue.Message {
 	// an old one. SQS's own timestamp starts anew when we dead-letter a message, or when SQS moves it to a FIFO
 	// dead-letter queue.
 	arrived := v.SentAt
-	d.source.cfg.Envelope.unwrap(v, d.body)
+	d.source.cfg.Envelope.unwrap(v, d.body) // A wrapper, such as that of SNS, may hold an earlier time.
 	if d.originalErr != nil {
 		v.DecodeErr = fmt.Errorf("sqs: it was a dead letter: %w", d.originalErr)
 	}
@@ -211,7 +211,7 @@ func toQueueMessage(m *types.Message, d *delivery) *queue.Message {
 			"when SQS got the message, less the source's SourceQueueRetention")
 	}
 	v.DeadLetterReason = d.original.Reason
-	v.Identity = d.original.Identity
+	v.Identity = d.original.Identity // a dead letter's operation, tenant and key
 	d.sentAt = v.SentAt
 	return v
 }
@@ -251,6 +251,8 @@ func (s *Source) Adopt(ctx context.Context, queueARN string, received []types.Me
 		return nil, err
 	}
 	f, _ := s.cachedSettings(ctx) // The consumer's check reports the error, and nacks the messages.
+	// f.visibility is the queue's timeout, which the poller is assumed to use, or 0 if unknown. visibility is the one
+	// that the worker counts on, which Config.VisibilityTimeout may override.
 	now, visibility := time.Now(), s.cachedVisibility()
 	var msgs, stale []*queue.Message
 	for i := range received {

@@ -15,6 +15,10 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// This file unwraps the JSON that AWS services put around a payload. The wrapper can differ between duplicates, so most
+// of it must stay out of the fingerprint: by default a hash of a message's Type and Body (or FingerprintBody), stored
+// with its idempotency key. The same key with another fingerprint is dead-lettered as key reuse.
+
 // Envelope says what a message's body is wrapped in. The zero value means no envelope: the body is the request.
 type Envelope int
 
@@ -51,9 +55,13 @@ const EventBridge Envelope = 2
 const S3 Envelope = 3
 
 // unwrap removes the envelopes for the consumer. A dead letter keeps them.
+//
+// An envelope that e does not cover stays closed. It gets a Hint: advice for the error about a missing key or payload.
+// EnvelopeField names the JSON member with the payload, if any, so that the consumer can reject the message if the
+// handler's type lacks that member.
 func (e Envelope) unwrap(m *queue.Message, body string) {
 	body = e.unwrapSNS(m, body)
-	if m.DecodeErr == nil && m.Hint == "" {
+	if m.DecodeErr == nil && m.Hint == "" { // A hint here means that an SNS envelope has stayed closed.
 		e.unwrapEventBridge(m, body)
 		e.parseS3Event(m, body)
 	}

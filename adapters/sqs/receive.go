@@ -95,7 +95,9 @@ func (s *Source) startPolls(ctx context.Context, limit int, visibility time.Dura
 	}
 	if len(s.polls) == 0 {
 		call := &receiveCall{maxMessages: min(limit, maxBatchEntries), wait: s.cfg.WaitTime, visibility: visibility}
-		if s.hasBacklog && limit > 1 { // limit may include room for prefetching, which is valid for only a second.
+		// A busy worker may ask for more than it can start at once, based on its last second's throughput. A long poll
+		// could bring that many much later, when the estimate no longer holds.
+		if s.hasBacklog && limit > 1 {
 			call.wait = backlogWaitTime
 		}
 		s.startPollLocked(ctx, call)

@@ -18,6 +18,9 @@ import (
 // provider, the downstream key. A consumer.Call is a handler with a single step. A step is interrupted, or in doubt, if
 // it was started but its outcome was never stored. A failed operation ended without an effect, so its customer may
 // order again. A terminated one was stopped on purpose, and makes no such promise.
+//
+// Operators find their work on the attention list ("claimonce list --attention"). It has unknown outcomes and exhausted
+// operations, which are out of attempts, among others. A finished record expires after the workers' dedupe window.
 
 const completeStepHelp = `complete-step marks the interrupted step as completed.
 Use it when the provider shows that the step took effect.
@@ -47,6 +50,7 @@ func (a *app) newCompleteStepCmd() *cobra.Command {
 		switch {
 		case d.step == "":
 			return usageErrorf("name the interrupted step with --step; claimonce inspect shows it")
+		// The placeholder comes from a suggested command that was pasted without filling it in.
 		case dec.ProviderID == valuePlaceholder || (dec.ProviderID == "") != dec.NoProviderID:
 			return usageErrorf("later steps get the provider's id: give either --provider-id or --no-provider-id")
 		}
@@ -55,6 +59,7 @@ func (a *app) newCompleteStepCmd() *cobra.Command {
 	return cmd
 }
 
+// A consumer's Codec encrypts (seals) stored results. This program does not have it.
 const resolveHelp = `resolve marks a whole operation as completed. Use it when the provider shows that all of it took
 effect. Its messages then count as duplicates, and its handler never runs again. That also
 overrules a failed or terminated record. For a key without a record, use import.
@@ -108,6 +113,8 @@ func readResultBody(r io.Reader, res *dedupe.Result) (err error) {
 	return err
 }
 
+// steps_not_vouched_for means that a deploy has switched to a recovery that needs no steps. If the new handler has
+// dropped them, it could repeat their effects.
 const allowRetryHelp = `allow-retry lets an operation run again. Unless a repeat is harmless, first check at the
 service that it calls, such as a mail server or a bank. The interrupted step must not have taken
 effect, and no request may still be in flight. Without such a step, check the whole operation.

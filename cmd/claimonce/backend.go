@@ -37,7 +37,8 @@ type recordStore interface {
 	recordPruner
 }
 
-// A recordPruner deletes what the table no longer needs.
+// A recordPruner deletes what the table no longer needs. Purge deletes a page of expired records, and Remove a single
+// one. Strip deletes details such as the result, but keeps the record, so that duplicates are still skipped.
 type recordPruner interface {
 	Purge(ctx context.Context, p store.PurgeRequest) (store.PurgeResult, error)
 	Remove(ctx context.Context, rec store.Record, expiredBy time.Time) (done bool, err error)
@@ -55,9 +56,9 @@ type auditStore interface {
 type databaseBackend struct {
 	store    recordStore
 	audit    auditStore       // nil if there is no audit table
-	dynamoDB *dynamodb.Client // for the doctor; nil on other databases
+	dynamoDB *dynamodb.Client // for the checks of "claimonce doctor"; nil on other databases
 	// callerIdentity returns who the database says the caller is.
-	// It is nil on an emulator, where a file may be the trail.
+	// It is nil on an emulator, where the audit trail may go to a local file instead of a table.
 	callerIdentity func(ctx context.Context) (string, error)
 	createTables   func(ctx context.Context) ([]tableSetupReport, error)
 	// locate returns the table's full address, such as its ARN. Its text has no password.
@@ -85,7 +86,7 @@ func (a *app) connectReadOnly(ctx context.Context) error {
 }
 
 // connectWithWorkerSettings is [app.connectReadOnly] for a command that may create records,
-// and so needs these settings of the workers.
+// and so needs the workers' dedupe window, and the extra characters that they allow in keys.
 func (a *app) connectWithWorkerSettings(ctx context.Context, window time.Duration, keyCharacters string) (err error) {
 	open := a.openDynamoDB
 	if a.postgresURL() != "" {

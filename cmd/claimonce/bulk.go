@@ -20,6 +20,9 @@ import (
 // keys (--keys), or are the jobs that have run out of attempts (--exhausted). The command previews its plan, and writes
 // only after confirmation. A file can be out of date, so --phase and --as-of say which status the operator saw, and
 // when.
+//
+// A key whose message is still queued may have no record yet: its phase is not_seen. With --queued
+// (allowMissingRecord), terminate creates a terminated record for it, so that the message does not run when it arrives.
 
 const keysHelp = `--keys decides a list of one operation's keys: one in each line, or CSV with the header tenant,key.
 Take the list from the provider or from your own database, because no record knows of a new order.

@@ -46,6 +46,7 @@ func (a *app) newDecideCmd(cmd *cobra.Command, action triage.Action) *decideCmd 
 		return cmp.Or(d.checkFlagCombination(), d.checkArgs(args), d.checkFlags())
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		// A finished record is kept for the longer of minWindow and the retention that its worker stored in it.
 		if err := a.connectWithWorkerSettings(cmd.Context(), minWindow, d.keyOptions.KeyCharacters); err != nil {
 			return err
 		}
@@ -109,6 +110,7 @@ func (d *decideCmd) planSingleDecision(ctx context.Context, arg string) (triage.
 	if err != nil {
 		return triage.DecisionPlan{}, err
 	}
+	// Unlike rec.Revision, this ignores the retries of an outage, which come faster than an operator can confirm.
 	if !strings.HasPrefix(triage.OperatorVisibleRevision(rec), d.revisionPrefix) {
 		return triage.DecisionPlan{}, fmt.Errorf("%w; check again with claimonce inspect %s",
 			triage.ErrRecordChanged, shellQuoteID(rec.Key))
@@ -133,6 +135,7 @@ func (d *decideCmd) loadRecord(ctx context.Context, arg string) (store.Record, e
 	case !d.allowMissingRecord:
 		return rec, fmt.Errorf("%w If the key is right, and its message is still queued, add --queued", err)
 	}
+	// arg is a bare idempotency key, or a whole id: tenant, operation and key in one string.
 	key, err := store.ParseStoreID(arg)
 	if err != nil {
 		key = dedupe.Key{Tenant: d.scope.Tenant, Operation: d.scope.Operation, ID: arg}
@@ -195,7 +198,7 @@ func missingVerifiedFlagError(rec store.Record) error {
 			"that repeats the completed steps."
 	}
 	where := ""
-	if rec.Imported { // The provider shows nothing at the time of the import.
+	if rec.Imported { // An operator has created the record afterward, so any payment is older than it.
 		where = " about the time before the import"
 	}
 	return rejectedErrorf("%s: not terminated, because %s.\nAsk the provider%s. "+

@@ -43,6 +43,7 @@ func (c *compareCmd) newDiscrepancyJSON(d admin.Discrepancy) discrepancyJSON {
 }
 
 // printComparison keeps standard output to the discrepancies and the unresolved steps if a script reads it.
+// complete is false if the comparison was inconclusive, which must not read as "No discrepancies".
 func (c *compareCmd) printComparison(found admin.Comparison, complete bool) error {
 	if c.asJSON {
 		c.printWhatWasCompared(c.stderr, found)
@@ -94,7 +95,7 @@ func (c *compareCmd) formatBookings(v discrepancyJSON) string {
 	switch {
 	case v.RecordedID != "":
 		return text + "; the record has " + v.RecordedID
-	case v.Kind == admin.Duplicate && len(v.Lines) == 1:
+	case v.Kind == admin.Duplicate && len(v.Lines) == 1: // The recorded payment may be in another statement.
 		return text + "; the record has another id"
 	}
 	return text
@@ -188,6 +189,8 @@ func (c *compareCmd) printLegend(w io.Writer, found admin.Comparison) {
 		meanings[admin.Duplicate] += " But nothing agrees, so check --id first."
 		meanings[admin.NoRecord] += " But nothing agrees, so check --reference and --table first."
 	}
+	// A record that an operator has imported lists no steps. --step can name them, but not the items (iterations) of
+	// a step in a loop, so their lines seem to have no record.
 	if found.Imported > 0 {
 		meanings[admin.NoRecord] += " An imported record needs --step, and shows no iterations."
 	}

@@ -42,8 +42,10 @@ type exportCheckpoint struct {
 	FileSize     int64                    `json:"size"` // of the lines before that position, in bytes
 
 	Corrupt   int           `json:"corrupt"`
-	MinWindow time.Duration `json:"window"` // the shortest retention among the records seen
+	MinWindow time.Duration `json:"window"` // the shortest retention seen, to warn that older records may be gone
 
+	// The names seen so far reveal a misspelled --operation or --tenant (the scope), or --label. A label is a tag that
+	// the application has put on a record.
 	TypoCheck    scopeTypoCheck `json:"typo_check"`
 	Labels       cappedNameSet  `json:"labels"`        // of the scope's records, in any period
 	UnseenLabels []string       `json:"unseen_labels"` // the names in --label that none of those records has
@@ -52,7 +54,7 @@ type exportCheckpoint struct {
 type exportCounts struct {
 	Written    int `json:"written"`
 	Unresolved int `json:"unfinished"`
-	Archived   int `json:"archived"`
+	Archived   int `json:"archived"` // left out, because an earlier export with --remove has deleted their results
 }
 
 // equalsSavedJSON is false if saved has other fields than this version writes. Ignoring one could leave out records.

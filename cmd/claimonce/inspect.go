@@ -112,7 +112,7 @@ func (f recordFieldPrinter) printRecord(v recordJSON) {
 	f.printText("tenant", v.Tenant)
 	f.printText("operation", v.Operation)
 	f.printText("key", v.Key)
-	f.printText("role", v.Role)
+	f.printText("role", v.Role) // whether a worker, an HTTP route or an outbox producer owns the key
 	f.printText("labels", formatLabels(v.Labels))
 	f.printText("hash in logs", v.KeyHash)
 	f.printText("fingerprint", v.Fingerprint)
@@ -121,6 +121,7 @@ func (f recordFieldPrinter) printRecord(v recordJSON) {
 	f.printText("reconcile group", v.ReconcileGroup)
 	f.printText("recovery", v.Recovery)
 	f.printTime("unavailable since", v.UnavailableSince)
+	// These flag a record for an operator. A retry does not clear the flag, but the record then no longer waits.
 	if (v.Exhausted || v.WasUnknown || v.LongOutage) && !v.Retrying {
 		f.printTime("waiting since", v.AttentionAt)
 	}
@@ -166,7 +167,7 @@ func (f recordFieldPrinter) printAttempts(v recordJSON) {
 			f.printLine("  downstream key", key)
 		}
 	}
-	if !v.Imported { // Nobody has claimed an imported key.
+	if !v.Imported { // An operator creates an imported record, so it has had no claim.
 		f.printTime("first claim", v.CreatedAt)
 		f.printTime("last claim", v.ClaimedAt)
 	}
@@ -223,18 +224,18 @@ func (a *app) commandForSuggestedAction(rec store.Record, c triage.SuggestedActi
 	}
 	command = fmt.Sprintf("claimonce %s %s --reason '…'", c.Action, shellQuoteID(rec.Key))
 	step, _ := rec.InterruptedStep()
-	// The command itself reports a rejection.
+	// A dry run shows which confirmation flag is needed. If it fails, the command will say why when it is run.
 	switch plan, _ := a.client.PlanDecision(rec, triage.Decision{Action: c.Action}); {
 	case c.Action == triage.ActionCompleteStep:
 		command += " --step " + shellQuote(step.Name) + " --provider-id '…'"
 	case plan.NeedsVerified: // Whoever copies the flag must have read what it states.
 		heading += ".\nYou have asked the provider, and it shows " + requiredEvidenceText(rec)
 		command += " --verified"
-	case plan.NeedsDropMessages:
+	case plan.NeedsDropMessages: // It would discard unsent outbox messages.
 		command += " --drop-messages"
-	case plan.NeedsSkipSteps:
+	case plan.NeedsSkipSteps: // Any steps that the handler has not reached would never run.
 		command += " --skip-steps"
-	case plan.NeedsResendBy:
+	case plan.NeedsResendBy: // The message may be gone, and allowing a retry sends none.
 		command += " --resend 'who sends it'"
 	}
 	return heading, command

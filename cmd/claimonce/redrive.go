@@ -278,11 +278,14 @@ func newDeadLetterJSON(l triage.DeadLetter, opts triage.RedriveOptions) deadLett
 	case l.RecordUnreadable:
 		v.State = "unreadable"
 	case l.Outcome == triage.RedriveInvalid && v.Precondition != "":
+		// The outcome is unknown, and ReconcileGroup names the workers that should look it up, by default after their
+		// queue. The precondition is that the destination's worker asks the same provider, or it could pay twice.
 		v.Explanation = "it waits for the lookup function of “" + l.Record.Recovery.ReconcileGroup + "”; " +
 			triage.ConsequenceLookup
 	case l.Outcome == triage.RedriveInvalid && v.WillRedrive && strings.Contains(l.Explanation, "--invalid"):
 		v.Explanation = "the worker checks it again, and runs it if the cause is fixed"
 	}
+	// A late Kafka tombstone can delete newer data. Restore that warning if the explanation was replaced above.
 	if warning := l.TombstoneWarning(); !strings.HasSuffix(v.Explanation, warning) {
 		v.Explanation += warning
 	}

@@ -59,6 +59,8 @@ func newCheckpoint(r *Reconciler) *sharedCheckpoint {
 	first := r.firstOperationReconciler()
 	same := fmt.Appendf(nil, "%d %d", first.cfg.ScanInterval, first.tuning.ScanSegments)
 	for _, res := range r.operationReconcilers {
+		// A process asks the provider only about claims of its own queue or service (reconcileGroup), and needs a
+		// Sender to send a record's leftover outbox messages.
 		hasLookups, sends := res.hasLookups(), res.engine.Config().Sender != nil
 		same = fmt.Appendf(same, " %q %q %t %t %d",
 			res.operation, res.reconcileGroup, hasLookups, sends, res.tuning.AttentionPollInterval)
@@ -124,6 +126,8 @@ func (c *sharedCheckpoint) save(ctx context.Context, state checkpointState) erro
 	if c.rec.State == store.StateAbsent {
 		expect = store.AbsentAt(now)
 	}
+	// The checkpoint poses as a completed operation, with the state as its result. The leader's lease is in that
+	// result, not in the record's Lease.
 	rec := store.Record{
 		Schema: store.SchemaVersion, Key: c.rec.Key, Fingerprint: engine.CheckpointFingerprint, Revision: rand.Text(),
 		State: store.StateCompleted, Result: &store.Result{Body: body},

@@ -15,6 +15,10 @@ const NeverScan time.Duration = -1
 
 // Config holds the settings of a [Reconciler]. A zero value means the default.
 // The waits between lookups follow from the client's Lease: see [dedupe.Config].
+//
+// A reconciler finds unknown outcomes on the attention list, the store's index of unresolved operations, and looks them
+// up at the provider. It also scans the table for stuck records that are not on that list. It reports [KindListed] for
+// a record that needs an operator because no lookup is possible, or because no message came to retry it.
 type Config struct {
 	// LookupTimeout ends a lookup that hangs, and also the sending of outbox messages. Raise it if your
 	// provider's search is slow: a lookup that runs out of time has no result, but counts. Default 30 s.
@@ -61,7 +65,7 @@ func (c Config) withDefaults() Config {
 // quickly.
 const (
 	smallestScanInterval = 100 * time.Millisecond
-	smallestMaxLatency   = 100 * time.Millisecond
+	smallestMaxLatency   = 100 * time.Millisecond // for the maxLatency of a recovery such as [Lookup]
 )
 
 // validate reports every wrong setting at once.

@@ -10,20 +10,25 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// The reconciler works in the background on operations that workers have left unfinished. It asks the provider whether
+// an interrupted step (one side effect of a handler) took effect, and sends outbox messages that are still unsent. It
+// also scans the whole table, to find operations whose worker and message are both gone. It runs no handler, so an
+// operation with steps left goes on only when its message is delivered again.
+
 // Kind says what became of a record.
 type Kind string
 
-// Kinds of an [Event].
+// Kinds of an [Event]. State tells the two cases of KindListed apart: it is unknown or retryable.
 const (
 	KindResolved     Kind = "resolved"      // a resolution was written: see Found and State
 	KindStillUnknown Kind = "still_unknown" // the lookup failed: see Err
 	KindHung         Kind = "hung"          // the lookup ignored its timeout; its result will be discarded
 	KindDiscarded    Kind = "discarded"     // the record changed during the lookup, so the result was discarded
 	KindGivenUp      Kind = "given_up"      // needs an operator after the last lookup; reported once per reconciler
-	KindListed       Kind = "listed"        // needs an operator: no lookup is possible, or no message came: see State
+	KindListed       Kind = "listed"        // needs an operator: no lookup is possible, or no message came to retry it
 	KindSent         Kind = "sent"          // outbox messages of a completed operation were sent
 	// KindNotSent means that outbox messages could not be sent. The reconciler backs off and retries, unless Err
-	// wraps [dedupe.ErrNoResult]. Then only a redelivery or a restart tries again.
+	// wraps [dedupe.ErrNoResult]: the stored messages are unreadable. Then only a redelivery or a restart tries again.
 	KindNotSent Kind = "not_sent"
 	KindError   Kind = "error" // the store failed, or (reported once) a record is corrupt or too new
 	// KindScanLate: the scan has run for over a day and over ScanInterval, which is reported hourly. Or it has left
@@ -37,7 +42,7 @@ type Event struct {
 	Kind  Kind
 	Key   dedupe.Key
 	State store.State // of the record afterwards, as far as it is known
-	// the provider has the interrupted step; if State is retryable, the operation is partially completed
+	// Found says that the interrupted step took effect. If State is retryable, the next delivery does the rest.
 	Found   bool
 	Lookups int           // how often it was looked up, this time included
 	Took    time.Duration // how long the lookup took, or the scan so far

@@ -18,8 +18,8 @@ import (
 // This file writes an operator's decision to the store. It goes through the same engine and state machine (package
 // rules) as a worker's writes, so the write is conditional on the record that the caller has seen.
 
-// writeDecision applies a decision, which is a [rules.Resolve] or a [rules.OperatorOverride],
-// and audits its outcome.
+// writeDecision applies a decision, and audits its outcome. ev is a [rules.Resolve], which says how an operation or a
+// step has ended, or a [rules.OperatorOverride]: see [ApplyOverride].
 // Call [Client.WriteIntentAuditEntry] first: no record may change without an entry that says who changed it.
 func (c *Client) writeDecision(
 	ctx context.Context, rec store.Record, ev rules.Event, action, reason string,
@@ -39,6 +39,7 @@ func (c *Client) writeDecision(
 	if err != nil {
 		return rec, err
 	}
+	// A dedupe.Client is the public wrapper of an engine.
 	if e, ok := ev.(rules.Resolve); ok {
 		rec, err = writeResolution(ctx, engine.WrapOpaque[dedupe.Client](eng), rec, e)
 	} else {
@@ -76,7 +77,7 @@ func ResolveOutcome(
 func writeResolution(
 	ctx context.Context, client *dedupe.Client, seen store.Record, e rules.Resolve,
 ) (store.Record, error) {
-	e.NewOwner = rand.Text()
+	e.NewOwner = rand.Text() // On a retryable or ended record, this token fences off the last worker.
 	err := errMissingActor
 	if e.Operator != "" && e.Reason != "" {
 		e.Result, err = encodeResult(ctx, engine.FromClient(client), seen, e.NewOwner, e.Result)
@@ -106,7 +107,7 @@ func ApplyOverride(
 	return engine.FromClient(client).ApplyEvent(ctx, seen, o)
 }
 
-// encodeResult prepares a result and its messages for the store.
+// encodeResult prepares a result and its outbox messages for the store. writer is the decision's unique token.
 func encodeResult(
 	ctx context.Context, eng *engine.Engine, rec store.Record, writer string, res *dedupe.Result,
 ) (_ *dedupe.Result, err error) {

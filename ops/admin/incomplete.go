@@ -20,7 +20,7 @@ import (
 type partialHistoryRecord struct {
 	key                  store.Key
 	maxCounters          keyEpochAndGeneration
-	expectedIfUnrecorded expectedStepOutcome       // about a step that is not recorded
+	expectedIfUnrecorded expectedStepOutcome       // whether a step that it does not show may have paid
 	effects              []*stepWithStatementLines // of its recorded steps
 }
 
@@ -103,6 +103,7 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 			}
 		}
 	}
+	// Two steps may compete for one line, so the caller compares deferredSteps last, in a fixed order.
 	for _, v := range c.incomplete {
 		c.deferredSteps = append(c.deferredSteps, v.effects...)
 	}
@@ -125,6 +126,8 @@ func (c *statementComparer) matchLinesByGuessedKeys(v *partialHistoryRecord, nam
 			continue
 		}
 		if lines := c.index.matchKeys(v.key, step, v.maxCounters, keys); len(lines) > 0 {
+			// No payment id is stored, so each paid line under this key counts as this step's own. If it also mentions
+			// another step's key, it is then not taken for a second payment of that step.
 			c.index.markLinesOfRecordedPayment(lines, "")
 			v.effects = append(v.effects,
 				&stepWithStatementLines{key: v.key, step: step, expected: v.expectedIfUnrecorded, lines: lines})

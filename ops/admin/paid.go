@@ -40,15 +40,15 @@ type PaymentReport struct {
 
 	// Discrepancies are the steps that were booked twice, as [Duplicate], and the lines that belong to no operation,
 	// as [NoRecord].
-	// An operation with a [Returned] step is only here, and in none of the lists above.
+	// An operation with a [Returned] step, whose payment may have been reversed, is in none of the lists above.
 	// Explain each NoRecord before you trust Unpaid: the operation may lack a step, or have a misspelled key.
 	Discrepancies  []Discrepancy
-	UnrelatedLines []StatementLine // as in a [Comparison]
+	UnrelatedLines []StatementLine // lines without a step's key, such as payments by hand; see [Comparison]
 }
 
 // A PartialOperation has some of its steps in the statements. BookedSteps may be empty, if a step's key appears only in
-// an ignored line, or in the payment of another key. Such a mention proves no payment, but it is too much to report the
-// operation as unpaid.
+// an ignored line, such as a fee, or in the payment of another key. Such a mention proves no payment, but makes it
+// unsafe to report the operation as unpaid.
 type PartialOperation struct {
 	Key                        dedupe.Key
 	BookedSteps, UnbookedSteps []string
@@ -87,6 +87,7 @@ func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, e
 	for i, op := range ops {
 		p.classifyOperation(op, booked[i], idx)
 	}
+	// A line without a key is unrelated only if its statement file shows keys at all. Otherwise it may be our payment.
 	withKeys := idx.filesWithKeys()
 	unexplained, foreign := idx.unmatchedLines(func(l StatementLine) bool { return withKeys[l.File] })
 	p.Discrepancies = append(p.Discrepancies, unexplained...)

@@ -19,6 +19,8 @@ import (
 const oneDay = 24 * time.Hour
 
 // coveredPeriod returns the period whose requests must all be in the statement, by the workers' clocks.
+// It narrows the user's c.From and c.To, and is reported as c.result.From and To. A bound that the user left out is
+// estimated from the steps that match a line of the statement. Both times are zero if no period is left.
 func (c *statementComparer) coveredPeriod() (from, to time.Time) {
 	from, to = c.From, c.To
 	if from.IsZero() && !c.earliestEnd.IsZero() {

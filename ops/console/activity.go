@@ -108,7 +108,7 @@ func (c *Console) activityRows(entries []audit.Entry) (rows []activityRow) {
 			rows = append(rows, activityRow{Entry: e, Badge: outcomeBadge(auditEntryOutcome(e))})
 		}
 		row := &rows[i]
-		known, _ := c.keysByHash.get(e.KeyHash)
+		known, _ := c.keysByHash.get(e.KeyHash) // The console caches the keys of records that it has loaded.
 		row.Key = cmp.Or(row.Key, e.Key, known.ID)
 		row.states = append(row.states, auditEntryOutcome(e))
 		if row.Labels == nil {
@@ -193,6 +193,7 @@ func newThroughputChart(r recentOutcomesSnapshot) *throughputChart {
 		t.Totals = append(t.Totals, outcomeTotal{badge: stateBadge(s), State: s.String(), Description: description})
 	}
 	add(store.StateCompleted, "ran to the end")
+	// A handler can complete although the provider has declined its last call. That must not look like a success.
 	t.Totals = append(t.Totals,
 		outcomeTotal{badge: outcomeBadge(outcomeDeclined), State: outcomeDeclined, Description: "completed anyway"})
 	add(store.StateRetryable, "may run again")

@@ -18,8 +18,10 @@ import (
 )
 
 // This file builds the pages that list dead letters and show one of them. They use the messages that an operator has
-// already received from the dead-letter queue: see dlqbatch.go. A body is untrusted and may hold personal data, so
-// viewing it is audited, and its text is truncated and escaped.
+// already received from the dead-letter queue. The console holds those for a limited time, and then releases them back
+// to that queue: see dlqbatch.go.
+//
+// A body is untrusted and may hold personal data, so viewing it is audited, and its text is truncated and escaped.
 
 type deadLetterListPage struct {
 	At         time.Time
@@ -43,7 +45,7 @@ func (c *Console) showDeadLetters(ctx context.Context, req authorizedRequest) (p
 		dlq.mu.Lock()
 		q := dlqView{state, map[string][]deadLetter{}, dlq.heldBy, dlq.heldUntil, dlq.batch != nil && dlq.batch.FIFO}
 		for _, l := range dlq.deadLetters {
-			l.Proposal = c.pendingRedriveProposal(l)
+			l.Proposal = c.pendingRedriveProposal(l) // a redrive that waits for a second operator's approval
 			q.ByReason[l.DeadLetterReason()] = append(q.ByReason[l.DeadLetterReason()], l)
 		}
 		dlq.mu.Unlock()

@@ -38,7 +38,7 @@ type attentionCauseGroup struct {
 	Step        string // the interrupted step of all its rows, if they need attention
 	Hint        string
 	Urgent      bool
-	Partial     bool // of all its rows, if the heading doesn't say so
+	Partial     bool // Some steps (side effects) of its rows took effect, and the heading doesn't say so.
 	Rows        []recordRow
 	Suggestions []triage.SuggestedAction
 }
@@ -100,7 +100,8 @@ func (c *Console) groupBySuggestedActions(cause triage.WaitCause, rows []recordR
 			g.Tone = toneWarn
 			g.Step = step.Name
 			g.Suggestions = c.client.Advise(r.Record).Suggestions
-			g.Partial = r.Partial() && cause == triage.CauseExhausted // Its suggestions set such a row apart.
+			// The heading for used-up attempts omits this. The grouping relies on Suggestions to set such rows apart.
+			g.Partial = r.Partial() && cause == triage.CauseExhausted
 		}
 		i := slices.IndexFunc(groups, func(h attentionCauseGroup) bool {
 			return h.Text == g.Text && h.Step == g.Step && slices.Equal(h.Suggestions, g.Suggestions)
@@ -114,7 +115,7 @@ func (c *Console) groupBySuggestedActions(cause triage.WaitCause, rows []recordR
 	return groups
 }
 
-// buildBanner gives the all-clear only if the console could see everything.
+// buildBanner gives the all-clear only if the console could see everything. A negative count is unknown.
 func (p overviewPage) buildBanner(urgent []recordRow) statusBanner {
 	uncounted := func(q queueDepthResult) bool { return q.Err != nil || q.DeadLetters < 0 }
 	stalled := func(q queueDepthResult) bool { return q.Waiting != 0 && q.InFlight == 0 }
@@ -146,7 +147,7 @@ func (p overviewPage) buildBanner(urgent []recordRow) statusBanner {
 		}
 	case p.UnsentErr != nil:
 		return statusBanner{toneBad, "Cannot count the unsent messages", "No operation waits for a decision."}
-	case p.truncated:
+	case p.truncated: // No read failed, so the list of unsent outbox messages was too long.
 		return statusBanner{toneBad, "Cannot count the unsent messages", "There are too many. Check that a relay runs."}
 	case slices.ContainsFunc(p.Queues, uncounted):
 		return statusBanner{toneBad, "Cannot count the dead letters", "No operation waits for a decision."}

@@ -25,7 +25,7 @@ type searchPage struct {
 	triage.Scope
 	Query          string
 	Matches        []dedupe.Key
-	NeedsOperation bool // The key needs an operation's name.
+	NeedsOperation bool // A bare key cannot be looked up without an operation's name, so Matches may be incomplete.
 	Hash           string
 	ScanEstimate   *scanCostEstimate
 }
@@ -53,6 +53,8 @@ func (c *Console) search(ctx context.Context, req authorizedRequest) (pageRespon
 			return pageResponse{}, err
 		}
 	}
+	// Also search the overview's cached lists: unknown outcomes, other records that need attention, and unsent outbox
+	// messages. Each list has its own error.
 	listed := c.watcher.poll(ctx)
 	s.addMatches(listed.waiting, func(k dedupe.Key) bool {
 		return k.ID == s.Query || k.Hash() == cmp.Or(hash, s.Query)

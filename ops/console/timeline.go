@@ -43,6 +43,8 @@ func (c *Console) loadTimeline(ctx context.Context, rec store.Record) operationT
 			s.IncompleteReason = "The audit trail could not be read: " + err.Error()
 		}
 	}
+	// No worker has run a record that only holds a producer's outbox messages (RoleProduce), or that an operator has
+	// created (Imported). For any other, the record supplies the last claim if the trail has none.
 	if rec.Role == store.RoleProduce {
 		s.insert(audit.Entry{Time: rec.Lease.ClaimedAt}, badge{"SendTx stored its messages", toneInfo})
 	} else if !rec.Imported && !slices.ContainsFunc(s.Events, timelineEvent.isClaim) {
@@ -79,6 +81,7 @@ func (o *operationTimeline) addEntries(entries []audit.Entry) {
 			clear(seen)
 			o.Labels = e.Labels
 		}
+		// An attempt has ended without success. Its entry lacks the raw key, so the trail omits error texts too.
 		if e.Key == "" && e.From == "in_progress" && e.To != "completed" && e.Operator == "" && e.IsOutcome() {
 			o.IncompleteReason = "To see each attempt's error, set IncludeDetails in your workers' audit.Config."
 		}
@@ -108,6 +111,8 @@ func stepTimelineEvent(step audit.Step) timelineEvent {
 // eventStep marks the events that a timeline makes of an entry's steps.
 const eventStep = "step"
 
+// startsAttempt reports whether a claim has succeeded. If the record was in progress already, an incident (an unusual
+// event, such as an expired lease) tells a takeover from a duplicate that had to wait.
 func (e timelineEvent) startsAttempt() bool {
 	return e.isClaim() && e.To == "in_progress" && (e.From != e.To || len(e.Incidents) > 0)
 }
@@ -166,6 +171,7 @@ type timelineEvent struct {
 
 // timelineEventsOf puts audit entries into words. An operator's decision has two entries: the intent before the write,
 // and the outcome after it. The intent is left out if its outcome follows.
+// A redrive writes no record, so its intent is its only entry and always stays.
 func timelineEventsOf(entries []audit.Entry) (events []timelineEvent) {
 	type author struct{ hash, name, reason string }
 	hasOutcome := map[author]bool{}
@@ -192,7 +198,7 @@ func auditEntryBadge(e audit.Entry) badge {
 		return badge{describePreActionAuditEntry(e), ""}
 	case e.Operator != "" && e.Outcome != outcome.Applied.String():
 		return badge{"Not allowed by the rules", ""}
-	case e.Resolution != "":
+	case e.Resolution != "": // An operator has said whether the interrupted step took effect.
 		return badge{"Decided: " + describeResolution(e, state), state.Tone}
 	case e.Event == "import":
 		return badge{"Imported it as " + e.To, state.Tone}

@@ -12,8 +12,8 @@ import (
 // happened. It repeats the breadth-first search with a link from each state to its parent, and prints one line per
 // move.
 
-// Counterexample describes the shortest path that breaks any invariant in p, and counts its steps.
-// It returns "" if none exists.
+// Counterexample describes the shortest path that breaks any invariant in p, and counts its moves.
+// It returns "" if none exists. step is the transition function of the state machine under test.
 func Counterexample(w Scenario, step ApplyFunc, p Invariant) (story string, steps int) {
 	m := newModel(w, step)
 	type node struct {
@@ -106,7 +106,7 @@ func (m *model) describeMove(d move, names [3]int, before, after *worldState) st
 		text += "  [" + m.recordOf(after).String() + "]"
 	}
 	parts := []string{text}
-	for step := range renamed {
+	for step := range renamed { // each provider call of the handler; renamed is the stepID after the last one
 		if n := after.bank[step].effects; n > before.bank[step].effects {
 			parts = append(parts, fmt.Sprintf("(effect %d of %v)", n, step))
 		}
@@ -116,6 +116,7 @@ func (m *model) describeMove(d move, names [3]int, before, after *worldState) st
 
 // String describes the record for a counterexample. "listed" means flagged for a reconciler or an operator. The
 // generation rises when a reconciler has the provider block the earlier idempotency keys.
+// "doubt" says whether an earlier attempt may have had an effect beyond its completed provider calls.
 func (r abstractRecord) String() string {
 	text := r.state.String()
 	add := func(yes bool, word string) {

@@ -30,7 +30,7 @@ const (
 	stepCompleted
 	declined
 	notStarted
-	newKey // not started, and the provider remembers the rejection
+	newKey // not started, and the provider would replay the rejection, so a higher Epoch changes the step's key
 	timedOut
 	endings
 )
@@ -45,7 +45,7 @@ type workerStepReport struct {
 
 const stepReportCount = stepCount * int(endings) * 2
 
-// packBits numbers the possible reports from 0 to progresses-1, so that one can index the cache of decisions.
+// packBits numbers the possible reports from 0 to stepReportCount-1, to index the cache of state transitions.
 func (r workerStepReport) packBits() uint8 {
 	return (uint8(r.step)*uint8(endings)+uint8(r.stepResult))*2 + boolToInt(r.previousStepUnsaved)
 }
@@ -108,6 +108,7 @@ func (m *model) continueAfterStep(s *worldState, i int, end stepOutcome, does st
 	next := &n.workers[i]
 	next.stage = running
 	next.workerStepReport = workerStepReport{step: w.step + 1, previousStepUnsaved: true}
+	// Forget the ended step's idempotency key, and whether a decline of it would have been final.
 	next.key = 0
 	next.mayDecline = false
 	m.emit(move{actor: int8(i), description: does}, n) //nolint:gosec // one of three
@@ -133,11 +134,12 @@ func (s *Scenario) isJob() bool {
 func (s *Scenario) handlerKind() store.HandlerKind {
 	// Rerunning after a crash is AtLeastOnce if the provider does not deduplicate, and NoRerun is AtMostOnce. Both
 	// cover the whole handler, so they allow effects outside steps (HandlerPlain).
+	// A VoidsKeys provider can block a key on request, but does not deduplicate.
 	atLeastOnce := s.Mode == store.Rerun && (s.Provider == IgnoresKeys || s.Provider == VoidsKeys)
 	switch {
 	case s.isJob():
 		return store.HandlerPlain
-	case !s.Payout && !s.OneStep: // Neither of the general handlers, so a consumer.Call.
+	case !s.Payout && !s.OneStep: // Payout and OneStep start their own steps. A Call's claim records its step.
 		return store.HandlerCall
 	case atLeastOnce, s.Mode == store.NoRerun:
 		return store.HandlerPlain

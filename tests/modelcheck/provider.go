@@ -4,6 +4,10 @@ package modelcheck
 // late. Each step (provider call) of a handler sends an idempotency key, its downstream key. A reconciler may void that
 // key: the provider then rejects it forever, so that a late request cannot pay. The retry uses the next generation of
 // the key.
+//
+// returnFromHandler takes the handler's error, and then what the worker reports about the step. A decline, as of a
+// card, is final: the error is fail. After any other rejection, the error is notCommitted and the step is notStarted or
+// asks for a newKey: the request had no effect, and may be retried. A plainError leaves the effect open.
 
 // A providerModel counts the effects of each step.
 type providerModel [stepCount]providerStepState

@@ -54,7 +54,10 @@ type Entry struct {
 	unavailableCount       int    // tries of this delivery that found the provider or the store down
 	successesAtUnavailable uint64 // scope.successes at its last unavailable error
 	failingAlone           bool   // Its scope had a success between its last unavailable error and its last start.
-	partial                bool   // Only some of its steps have completed. It counts against MaxPartial.
+
+	// partial means that only some of its provider calls have completed. At MaxPartial such entries, the operation
+	// starts no others, so that one provider's outage does not leave the whole backlog half done.
+	partial bool
 }
 
 // State returns the entry's state.

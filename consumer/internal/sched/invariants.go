@@ -12,6 +12,11 @@ import (
 // exceed a limit. This file recomputes them from the held messages (entries), and compares. It also checks that each
 // FIFO group (lane) runs one message at a time, that a timer is set for whatever waits for a time, and that no nack by
 // the scheduler (eviction) uses up a message's last receives before maxReceiveCount.
+//
+// A scope is the entries of one operation and tenant, which probably fail together. Each of its two ready queues has
+// a credit of starts, which successes refill. Without credit, it starts one entry per probe interval.
+// An entry's pool says how it counts against the limit on receiving: active ones fully, parked (throttled) ones not
+// at all. Idle ones have run, and mostly wait for their ack or nack.
 
 // CheckInvariants tests the invariants of the package comment, and names each one that does not hold. It is for tests.
 func (s *Scheduler) CheckInvariants(now time.Time) error {
@@ -25,8 +30,9 @@ func (s *Scheduler) CheckInvariants(now time.Time) error {
 	c.assert(4, s.countByState[Running] <= s.cfg.Slots, "%d entries run", s.countByState[Running])
 	parked := s.usageByPool[poolParked].Messages
 	c.assert(6, parked <= s.cfg.MaxParked.Messages, "the parked pool holds %d entries", parked)
-	// NearLimit means one of the last four receives, and HasSpare one in the first quarter. An offload only saves time,
-	// so it has the stricter rule.
+	// NearLimit means one of the last four receives, and HasSpare one in the first quarter. An overflow relieves a full
+	// parked pool. An offload only lets another worker start sooner, so it has the stricter rule. A hold expires when
+	// failures have kept an entry here too long. Its whole lane is nacked with it.
 	for _, r := range s.evictions {
 		c.assert(8, r.Reason != EvictOverflow || !s.receiveBudget(r.Entry).NearLimit(),
 			"%v overflows on its last receives", r.Entry.UserData)
@@ -55,6 +61,7 @@ func (c *invariantChecker) checkCounts(s *Scheduler) {
 	var byState [numStates]int
 	var byPool [numPools]MessageCountAndBytes
 	held := map[FailureScope]int{}
+	// An operation limits its running handlers (jobs), and the entries that an outage has left half done (partial).
 	partial, jobs := map[string]int{}, map[string]int{} // by operation
 	for i, e := range s.entries {
 		c.assert(1, e.index == i, "%v is at %d, not at %d", e.UserData, i, e.index)

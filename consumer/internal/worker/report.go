@@ -8,6 +8,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// A Delivery is one receive of a message. Its job claims the key and calls the application's handler. A run is one call
+// of Job.Run, and a delivery can have several. An attempt is a claim that counts toward MaxAttempts.
+//
 // A job uses these methods to tell the worker how the provider and the store responded. The scheduler then speeds up or
 // slows down the message's scope: all messages of the same operation and tenant. In an outage, the message is retried
 // from memory, because each nack would count toward the queue's maxReceiveCount.
@@ -26,8 +29,8 @@ type jobRunReport struct {
 
 // deliveryOutageState is what a delivery remembers of its earlier runs.
 type deliveryOutageState struct {
-	freeErrors int       // how many more errors may count as part of the outage
-	retryAt    time.Time // The provider has asked for no try before this.
+	freeErrors int       // how many more errors may count as part of the outage, and not as attempts
+	retryAt    time.Time // The provider has asked for no call before this.
 
 	storeUnavailable bool // since it last responded for this delivery
 	isolatedFailures int  // the store's failures in a row, each after a success of the scope
@@ -37,7 +40,7 @@ type deliveryOutageState struct {
 const maxIsolatedFailures = 20
 
 // freeErrorsPerUnavailable is how many other errors count as part of an outage after each unavailable error,
-// and so cost no attempt.
+// and so cost no attempt during rules.OutageGracePeriod.
 // Without a limit, one 429 followed by 500s would repeat a call until the message expires.
 const freeErrorsPerUnavailable = 3
 
@@ -47,7 +50,7 @@ const maxFreeErrors = 30
 
 // IsOutageProbe reports whether the message met an outage in one of its last runs,
 // and its scope has had no success since.
-// Any error is then probably part of the same outage.
+// This run then tests (probes) whether the outage is over, and any error, such as a timeout, is probably part of it.
 func (d *Delivery) IsOutageProbe() bool { return d.freeErrors > 0 && !d.FailsWhileOthersSucceed() }
 
 // FailsWhileOthersSucceed reports whether the message met an outage before,
@@ -63,7 +66,7 @@ func (d *Delivery) ReportUnknownOutcome() { d.report.unknown = true }
 
 // ReportProviderUnavailable reports that the provider is unavailable for the message. The job should return the result.
 // The message does not run again before retryAfter. partial says that an earlier provider call of its handler has taken
-// effect.
+// effect. At MaxPartial such messages the scheduler holds new ones back, or an outage could leave a backlog half done.
 func (d *Delivery) ReportProviderUnavailable(err error, retryAfter time.Duration, partial bool) queue.Settlement {
 	d.freeErrors = min(d.freeErrors+freeErrorsPerUnavailable, maxFreeErrors)
 	return d.postponeForOutage(jobRunReport{unavailableErr: err, retryAfter: retryAfter, partial: partial})
@@ -89,7 +92,7 @@ func (d *Delivery) ReportStoreSuccess() {
 // In that case this message keeps failing while others succeed, and the job should stop holding it.
 func (d *Delivery) ReportStoreFailure(err error) (how queue.Settlement, isolated bool) {
 	if d.w.workCtx.Err() != nil { // A shutdown has canceled the call, so the error says nothing about the store.
-		return d.StopOrPauseNack(), false
+		return d.StopOrPauseNack(), false // Return the message to the queue, like any that a shutdown interrupts.
 	}
 	if d.storeUnavailable && d.FailsWhileOthersSucceed() {
 		d.isolatedFailures++
@@ -99,7 +102,7 @@ func (d *Delivery) ReportStoreFailure(err error) (how queue.Settlement, isolated
 		d.isolatedFailures >= maxIsolatedFailures
 }
 
-// postponeForOutage keeps the message in the worker, so that its tries cost it no receives.
+// postponeForOutage keeps the message in the worker, so that its runs cost it no receives.
 func (d *Delivery) postponeForOutage(t jobRunReport) queue.Settlement {
 	if d.w.batchMode { // A batch, as on Lambda, must end in time, so it nacks with a long delay instead.
 		return d.batchOutageNack(t.retryAfter)

@@ -19,7 +19,7 @@ type settlementResult struct {
 	err               error // why the delivery was lost, or why the source could not settle it
 }
 
-// settle carries out d.settlement, and tells the job how it turned out.
+// settle carries out d.settlement, and reports the result to the job: the code that processes this delivery.
 func (d *Delivery) settle() {
 	s := &d.settlement
 	if lost := d.OwnershipLostErr(); d.skipped && lost != nil {

@@ -16,13 +16,15 @@ import (
 // hasAmbiguousRPCStatus reports whether err holds a status of gRPC, Connect or Twirp that leaves open whether the
 // server has acted. Each of them gives one code to a refused connection, and to one that broke after the effect.
 // Package retryguard, which watches a handler's HTTP requests, cannot tell the two apart: grpc-go does not use
-// net/http, and the others may get the code from a proxy, or after a header.
+// net/http, and the others may get the code from a proxy, or while they read the body of a response.
 //
-// So while such a provider is down, no call counts as "not started", and the recovery decides each of them.
+// So while such a provider is down, even a refused connection counts as a call that may have taken effect.
 func hasAmbiguousRPCStatus(err error) bool {
 	var inner []error
 	switch e := err.(type) { //nolint:errorlint // as in classifyErrorTree
-	case nil, *Error, *stepDeclinedError: // The last has only a text, and was classified when the step ended.
+	case nil, *Error, *stepDeclinedError:
+		// An *Error comes from a nested operation, such as a dedupe.Do in the handler, which tracks its own outcome.
+		// A *stepDeclinedError only quotes a provider's refusal that was classified before it was stored.
 		return false
 	case interface{ Unwrap() []error }:
 		inner = e.Unwrap()

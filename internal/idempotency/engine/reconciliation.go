@@ -41,15 +41,17 @@ type ReconcileOptions struct {
 	// NoLookup says that no lookup function exists. A record with an expired lease is then only put on the attention
 	// list, and no lookup is counted.
 	NoLookup bool
-	// ReconcileGroup and ReliesOnKey say which records the reconciler can resolve. Workers of another group may pay at
-	// another provider, where its lookup would find nothing: see [rules.CanReconcile].
+	// ReconcileGroup names the queue, topic or service whose records the reconciler can resolve. Workers of another
+	// group may pay at another provider, where its lookup would find nothing.
 	ReconcileGroup string
-	ReliesOnKey    bool
+	// ReliesOnKey says that the reconciler counts on the provider to deduplicate a retry (SameKey), instead of asking
+	// it what happened. It must match how the worker sent the key: see [rules.CanReconcile].
+	ReliesOnKey bool
 }
 
 // BeginReconcile reserves a record whose outcome is unknown or whose lease has expired.
-// Call it before the lookup:
-// after this write, the old owner can begin no step. It costs a read and a write.
+// Call it before the lookup: after this write, the old owner can begin no step (provider call).
+// It costs a read and a write.
 //
 // The error wraps [outcome.ErrNotAllowed] if there is nothing to reconcile: the outcome is known, the owner is alive,
 // another reconciler has the record, or the operation may run again.
@@ -71,7 +73,7 @@ func BeginReconcile(ctx context.Context, eng *Engine, key store.Key, opts Reconc
 		ReliesOnKey: opts.ReliesOnKey,
 	}
 	if !opts.NoLookup {
-		ev.Token = rand.Text()
+		ev.Token = rand.Text() // identifies this lease in Resolve
 	}
 	if rec, err = eng.ApplyEvent(ctx, rec, ev); err != nil {
 		return nil, err

@@ -14,19 +14,22 @@ import (
 type RunResult struct {
 	// State is the record's new state, or StateInProgress if Err is set.
 	State store.State
-	// Event names the outcome: complete, fail, release or mark_unknown.
+	// Event names the outcome: complete, fail, release (for a retry) or mark_unknown.
 	Event string
-	// Outcome is outcome.Applied, outcome.Repeated, outcome.Exhausted or outcome.Lost.
+	// Outcome says how the write of Event went: Applied, Repeated (it was stored already), Exhausted (stored, and the
+	// retries end), or Lost (Err is set).
 	Outcome outcome.Outcome
 	// Record is the last known record.
 	Record store.Record
 	// RetryAfter is the handler's [RetryAfter], or 0.
 	RetryAfter time.Duration
-	// Unavailable says that the handler returned [Unavailable]. State may be unknown all the same.
+	// Unavailable says that the handler reported a provider outage with [Unavailable]. State may still be unknown, as
+	// when the request may have reached the provider.
 	Unavailable bool
 	// HandlerErr is the handler's error, or a [*outcome.PanicError].
 	HandlerErr error
-	// NotifyErr is the error of the callback that the handler has passed to [GiveUp].
+	// NotifyErr is the error of the callback that the handler has passed to [GiveUp] to announce that it stops
+	// retrying, typically to the customer.
 	NotifyErr error
 	// Misconfig is set if a misconfiguration may have failed the attempt. If the claim was released for a retry, the
 	// attempt did not count toward MaxAttempts.
@@ -111,7 +114,7 @@ func (c *ClaimResult) MessageOutcome() MessageOutcome {
 	case outcome.Exhausted:
 		return MessageExhausted
 	case outcome.KeyReuse:
-		if c.roleDiffers {
+		if c.roleDiffers { // Another kind of caller (worker, HTTP route or producer) made the record.
 			return MessageOperationNameShared
 		}
 		return MessageKeyReuse

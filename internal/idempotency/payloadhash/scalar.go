@@ -9,7 +9,7 @@ import (
 
 // This file gives each JSON string and number one spelling, so that equal values such as 4200 and 4200.0 hash the same.
 
-// parseString reads a string value into out.
+// parseString reads a string value into out. It borrows the end of names, the buffer of object keys, for decoding.
 func (j *jsonCanonicalizer) parseString() error {
 	mark := len(j.names)
 	if err := j.decodeString(); err != nil {
@@ -194,7 +194,8 @@ func (j *jsonCanonicalizer) parseNumber() error {
 	return j.writeDecimal(start, negative, whole, fraction, exponent)
 }
 
-// writeDecimal writes whole.fraction times ten to the power of exponent, without leading zeros.
+// writeDecimal writes the digits of whole and fraction as one integer, times ten to the power of exponent. Trailing
+// zeros move into the exponent, so 4200 becomes 42e2.
 func (j *jsonCanonicalizer) writeDecimal(start int, negative bool, whole, fraction []byte, exponent int64) error {
 	mark := len(j.out)
 	if negative {

@@ -12,6 +12,8 @@ import (
 // calls to providers, with the provider's ids, its labels and the time of its end.
 // Operators and programs read them until the record expires, and compare them with the provider's statement.
 //
+// A failed operation had no effect. A terminated one may have had one, such as an operator's payment by hand.
+//
 // No transition depends on the steps of a completed record.
 
 // finalizeStepsOnCompletion leaves what a completed record knows about its steps.
@@ -71,7 +73,7 @@ func backfillProviderIDs(next *store.Record, ends []store.Step) {
 // each KiB. The lease stays while outbox messages are unsent, because a reconciler leaves them to their owner until it
 // ends.
 func trimTerminalRecord(next *store.Record) {
-	next.Recovery.HandlerKind = store.HandlerPlain
+	next.Recovery.HandlerKind = store.HandlerPlain // the zero value
 	next.Recovery.ReconcileGroup = ""
 	next.Recovery.RepeatableJob = false
 	next.Lease.HeartbeatAt = time.Time{}
@@ -99,6 +101,8 @@ func (m *stateMachine) importRecord(e OperatorOverride) Decision {
 	case !m.isRecordAbsent():
 		return m.reject("it has a record, which an import never replaces")
 	}
+	// As in a first claim: Window is how long the record is kept, and the fencing token starts at the current time, to
+	// exceed that of an expired record with this key.
 	next := &store.Record{
 		Key: m.rec.Key, Imported: true, Window: m.Window.Truncate(time.Millisecond), CreatedAt: m.now,
 		Lease: store.Lease{Owner: e.NewOwner, Fence: m.now.UnixMilli(), ClaimedAt: m.now},

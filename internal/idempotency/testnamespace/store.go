@@ -16,7 +16,7 @@ import (
 //
 // Invariants:
 //   - A record is stored with a random prefix before its operation's name. So no other test replays it, and no other
-//     worker's reconciler or relay acts on it. The test's worker sees the key without the prefix.
+//     worker's reconciler or outbox relay acts on it. The test's worker sees the key without the prefix.
 //   - Only the keys that the test has written are read. The table is never listed, and nothing is deleted.
 type Namespace struct {
 	prefix string
@@ -123,10 +123,11 @@ func (s *NamespacedStore) list(ctx context.Context, q store.Query) (found store.
 	return found, nil
 }
 
-// TransactionStore implements [engine.TestStoreProxy].
+// TransactionStore returns the unwrapped store. A handler needs it to begin a transaction that commits its own writes
+// together with the completed record.
 func (s *NamespacedStore) TransactionStore() (store.Store, error) { return s.records, nil }
 
-// WrapCommit implements [engine.TestStoreProxy].
+// WrapCommit prefixes the record's key in such a transaction, which would otherwise bypass the namespace.
 func (s *NamespacedStore) WrapCommit(tx engine.CompareAndSwapper) engine.CompareAndSwapper {
 	return namespacedTx{s.namespace, tx}
 }

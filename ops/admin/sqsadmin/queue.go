@@ -70,7 +70,10 @@ func (q Queue) OpenRedriver(ctx context.Context) (*admin.Redriver, error) {
 	// A dead letter that SQS itself moved may have its attributes inside an SNS envelope. Other bodies pass through.
 	cfg := sqs.Config{Envelope: sqs.SNS, VisibilityTimeout: holdTime, WaitTime: pollTimeout}
 	fifo := strings.HasSuffix(q.URL, ".fifo")
-	if fifo { // SQS gave these dead letters a new time, so assume the greatest age that they can have.
+	// An old message may have outlived the record that would show it to be a duplicate, so its age matters. SQS
+	// resets the time of a FIFO message that it dead-letters. So assume that it had waited for the queue's whole
+	// retention, or for the longest possible one if permission to read that is missing.
+	if fifo {
 		home, err := sqsclient.GetAttributes(ctx, q.Client, q.URL)
 		if err != nil && awsclient.MissingPermission(err) == "" {
 			return nil, fmt.Errorf("sqsadmin: read the retention of %s: %w", path.Base(q.URL), err)

@@ -106,6 +106,7 @@ func (m *model) bulkTerminateWithdrawn() bool {
 	return m.decideBulk(must(m.tools.PlanBulk(context.Background(), list, decision, triage.RateAndProgressOptions{})))
 }
 
+// bulkTerminateExhausted needs no file: the command itself finds the records that have used up their attempts.
 func (m *model) bulkTerminateExhausted() bool {
 	which := triage.ExhaustedFilter{Scope: triage.Scope{Operation: operation}}
 	return m.decideBulk(must(m.client.PlanTerminateExhausted(context.Background(), which, operatorIdentity())))

@@ -20,6 +20,7 @@ var errProvider = errors.New("the provider reports an error")
 
 // A providerState is the model checker's payment provider. It knows what was really paid for each step (provider call)
 // of the handler, so the invariants are judged by it. Restoring a backup of the store does not change it.
+// The states of the search share its slices, so clip or clone them before a change.
 type providerState struct {
 	payments     []payment
 	responses    []cachedProviderResponse
@@ -35,7 +36,7 @@ type payment struct {
 type cachedProviderResponse struct {
 	key         string
 	paymentID   string
-	needsNewKey bool
+	needsNewKey bool // a temporary rejection, which only a retry under a new key gets past
 }
 
 func (r cachedProviderResponse) result() (string, error) {
@@ -83,7 +84,8 @@ func (p *providerState) reverseAll() {
 	}
 }
 
-// statement lists the payments that still stand, without the oldest skip payments.
+// statement lists the payments that still stand, without the oldest skip payments. After a restore, the operator
+// reads it to find the lost payments. skip models a statement that begins at the backup.
 func (p *providerState) statement(skip int) (lines []admin.StatementLine) {
 	for i, paid := range p.payments[skip:] {
 		if !paid.reversed {
@@ -112,7 +114,8 @@ func (m *model) cacheProviderResponse(r cachedProviderResponse) (string, error) 
 	return r.result()
 }
 
-// lookup is the reconciler's lookup function. Under Void, the provider declines the key from then on.
+// lookup is the reconciler's lookup function. The recovery Void also blocks the key at the provider, so that a delayed
+// request cannot pay after a "not found".
 func (m *model) lookup(_ context.Context, q reconcile.Query) (id string, found bool, err error) {
 	if m.scenario.Recovery == Void {
 		m.provider.cacheResponse(cachedProviderResponse{key: q.Key})
@@ -136,7 +139,7 @@ func (m *model) providerEvents() []possibleEvent {
 }
 
 // reverseCompletedPayment takes back the payment of a completed operation that has a single provider call. Its record
-// rightly stays done: see docs/status.md.
+// rightly stays completed: that says that the provider accepted the payment, not that the money arrived.
 func (m *model) reverseCompletedPayment() bool {
 	if m.scenario.Handler != Call || m.record.State != store.StateCompleted || !m.anyPaid() {
 		return false

@@ -36,14 +36,15 @@ func (c Counterexample) String() string {
 // A possibleEvent is something that may happen next.
 type possibleEvent struct {
 	name string
-	cost searchBudgetUsed
+	cost searchBudgetUsed // A scenario allows each history only so many operators' decisions and faults.
 	// applyFunc changes the model's state. It returns false if the event is impossible, or if the real code rejects it.
 	// The search then discards the changes.
 	applyFunc func() bool
 }
 
 // Search visits every state of a scenario, breadth first. A history ends when it breaks an invariant. The whole search
-// ends early if that invariant is one of stopAt.
+// ends early if that invariant is one of stopAt. tools lets a test plant a bug in the client that runs the operators'
+// commands, to show that the search finds it.
 //
 // Call it in a synctest bubble, where the clock stands still.
 func Search(w Scenario, tools TriageClientWrapper, stopAt ...Invariant) SearchResult {
@@ -85,13 +86,16 @@ func (m *model) tryEvent(from state, e possibleEvent) bool {
 	if !m.budgetUsed.within(searchBudgetUsed{m.scenario.Decisions, m.scenario.Faults}) || !e.applyFunc() {
 		return false
 	}
-	// This flag excuses a completed record after a wrong import or a late decline. It must not excuse a later
-	// completion.
+	// completedButUnpaid waives the check that a completed record is paid, where claimonce is not at fault: an operator
+	// has imported an unpaid key as done, or the provider has reversed the payment afterward. Once the record leaves
+	// that state, its next completion must be checked again.
 	if m.record.State != store.StateCompleted {
 		m.completedButUnpaid = false
 	}
 	if m.budgetUsed.decisions == m.scenario.Decisions {
-		m.list = bulkKeyList{} // No bulk command can use these keys any more, so they would only multiply the states.
+		// Forget the keys that an operator has prepared for a bulk command. No decision is left to run it, so they
+		// would only multiply the states.
+		m.list = bulkKeyList{}
 	}
 	m.passTime(betweenEvents)
 	m.checkCustomerVisibleStatus()

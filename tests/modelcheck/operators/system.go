@@ -61,6 +61,8 @@ func newModel(w Scenario, tools TriageClientWrapper) *model {
 	m.tools = tools(m.client)
 
 	m.worker = must(engine.FromClient(client).WithRecovery(engine.RecoveryPolicyOf(m.recovery())))
+	// A consumer.Call is one step (a request to the provider) with nothing after it. So a lookup that finds its
+	// payment may complete the record without another run.
 	if w.Handler == Call {
 		m.worker = m.worker.WithSingleStepOperation(operation)
 	}
@@ -69,6 +71,7 @@ func newModel(w Scenario, tools TriageClientWrapper) *model {
 	return m
 }
 
+// recovery returns the scenario's Recovery. Void is a Lookup that first makes the provider reject the key forever.
 func (m *model) recovery() dedupe.Recovery {
 	var lookups []reconcile.StepLookup
 	for _, step := range m.steps {

@@ -85,11 +85,11 @@ func (m *model) injectFault(f stepFault, step, key string) (string, error) {
 	switch f {
 	case declined: // A provider may validate a request before it looks at the key, so even a paid key can be declined.
 		return m.cacheProviderResponse(cachedProviderResponse{key: key})
-	case givenUp:
+	case givenUp: // The call had no effect (NotCommitted), and the handler wants no more retries.
 		return "", dedupe.GiveUp(dedupe.NotCommitted(errProvider), nil)
-	case unavailable, exhausted:
+	case unavailable, exhausted: // The call had no effect, and may be retried.
 		return "", dedupe.NotCommitted(errProvider)
-	case needsNewKey:
+	case needsNewKey: // The provider fails and remembers that for this key, so only another key can succeed.
 		if r, known := m.provider.cachedResponse(key); known { // The provider replays its response to a known key.
 			return r.result()
 		}
@@ -98,7 +98,7 @@ func (m *model) injectFault(f stepFault, step, key string) (string, error) {
 		_, _ = m.pay(step, key)
 	case crashBefore:
 	}
-	return "", errProvider
+	return "", errProvider // A plain error leaves the engine in doubt whether the provider has paid.
 }
 
 // claimAndRunHandler claims the key as a consumer does.

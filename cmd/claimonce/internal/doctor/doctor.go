@@ -99,7 +99,7 @@ func (c *checker) run(ctx context.Context) error {
 func (c *checker) stubConsumerConfig(source queue.Source) consumer.Config {
 	cfg := consumer.Config{Source: source, Store: c.Store, Dedupe: c.Dedupe, Logger: slog.New(slog.DiscardHandler)}
 	nothing := consumer.Job(func(context.Context, any) error { return nil })
-	if only := c.Worker.Scope().Operation; only != "" {
+	if only := c.Worker.Scope().Operation; only != "" { // The worker has a single operation, so it needs no routes.
 		cfg.Operation = only
 		cfg.Handler = nothing
 		cfg.Recovery = dedupe.AtMostOnce()
@@ -131,6 +131,8 @@ func (c *checker) openSource(ctx context.Context) (queue.Source, error) {
 	return source, err
 }
 
+// checkClockSkew compares this machine's clock with the store's. A worker whose clock is off by more than margin
+// refuses to take over a dead worker's claim, because that claim may not really have expired.
 func (c *checker) checkClockSkew(margin time.Duration) {
 	clockSkew := c.Store.Describe().ClockSkew
 	if clockSkew == nil {
@@ -179,7 +181,7 @@ func (c *checker) addErrors(err error) {
 	head := "" // the heading of the indented lines that follow
 	deniedCalls := deniedQueryAndScanErrors(err)
 	whole := err.Error()
-	if rest, ok := strings.CutPrefix(whole, "consumer: "); ok {
+	if rest, ok := strings.CutPrefix(whole, "consumer: "); ok { // Drop the stub consumer's quoted name.
 		if name, err := strconv.QuotedPrefix(rest); err == nil {
 			whole = strings.TrimPrefix(rest, name+": ")
 		}
