@@ -28,7 +28,7 @@ import (
 // A storedCanaryResult is the result of a canary. Package canary reads it from the store.
 type storedCanaryResult struct {
 	Version int `json:"version"`
-	canarymsg.WorkerReport
+	canarymsg.ArrivalReport
 }
 
 // A receivedCanary is a canary message that has reached a worker.
@@ -74,7 +74,7 @@ func (c *receivedCanary) RecordResult(d *worker.Delivery, claim engine.ClaimResu
 			errors.New("a copy of the canary is being handled")
 	}
 	r := claim.Operation.Run(d.Context(), func(context.Context, *engine.Operation) (dedupe.Result, error) {
-		return engine.JSONResult(storedCanaryResult{Version: 1, WorkerReport: c.result(d.Message)}), nil
+		return engine.JSONResult(storedCanaryResult{Version: 1, ArrivalReport: c.result(d.Message)}), nil
 	})
 	switch {
 	case r.Err != nil: // The report could not be stored, so let the broker deliver the canary again.
@@ -85,8 +85,8 @@ func (c *receivedCanary) RecordResult(d *worker.Delivery, claim engine.ClaimResu
 	return queue.Settlement{Disposition: queue.Acked}, nil
 }
 
-func (c *receivedCanary) result(m *queue.Message) canarymsg.WorkerReport {
-	a := canarymsg.WorkerReport{
+func (c *receivedCanary) result(m *queue.Message) canarymsg.ArrivalReport {
+	a := canarymsg.ArrivalReport{
 		Operation: c.cfg.Operation, HasGroup: m.Group != "", ReceiveCount: m.ReceiveCount,
 		SentAt: m.SentAt.UTC(), ReceivedAt: time.Now().UTC(), Key: c.checkKey(m), Tenant: c.checkTenant(m),
 		CreatedAt: c.checkCreatedAt(m), Type: c.checkType(m), Routes: c.router.operations,

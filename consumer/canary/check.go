@@ -107,7 +107,7 @@ func (c *Check) otherWorkerOperations(ctx context.Context, records store.Store) 
 		return nil
 	}
 	result, _ := readResult(ctx, records, rec)
-	if a, ok := result.(canarymsg.WorkerReport); ok {
+	if a, ok := result.(canarymsg.ArrivalReport); ok {
 		return a.ServedOperations()
 	}
 	return nil
@@ -122,7 +122,7 @@ func readResult(ctx context.Context, store store.Store, rec store.Record) (Resul
 	if err != nil {
 		return nil, fmt.Errorf("canary: reading the result: %w", err)
 	}
-	var a canarymsg.WorkerReport
+	var a canarymsg.ArrivalReport
 	if json.Unmarshal(res.Body, &a) != nil {
 		return nil, errors.New("canary: it arrived, but the result cannot be read; use the workers' release")
 	}

@@ -291,7 +291,7 @@ func (dc *decisionCache) ruleEventsByKind(p workerStepReport) [verbs]rules.Event
 	}
 	happened := func(e rules.Resolve) rules.Resolve {
 		e.StepTookEffect = true
-		e.ProviderID = text
+		e.ProviderID = placeholderText
 		return e
 	}
 	return [verbs]rules.Event{

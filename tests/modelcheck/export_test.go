@@ -72,7 +72,7 @@ func anyProgress(r *rand.Rand) workerStepReport {
 	}
 	step := stepID(r.IntN(stepCount))
 	return workerStepReport{
-		step: step, stepResult: stepOutcome(r.IntN(int(endings))),
+		step: step, stepResult: stepOutcome(r.IntN(int(stepOutcomeCount))),
 		previousStepUnsaved: step > reserve && r.IntN(2) == 0,
 	}
 }

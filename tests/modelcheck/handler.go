@@ -32,7 +32,7 @@ const (
 	notStarted
 	newKey // not started, and the provider would replay the rejection, so a higher Epoch changes the step's key
 	timedOut
-	endings
+	stepOutcomeCount
 )
 
 // A workerStepReport is what a worker tells the store about its steps. It still holds a step's outcome after a lease
@@ -43,11 +43,11 @@ type workerStepReport struct {
 	previousStepUnsaved bool // the previous step ended in this attempt, and no StartStep has saved that
 }
 
-const stepReportCount = stepCount * int(endings) * 2
+const stepReportCount = stepCount * int(stepOutcomeCount) * 2
 
 // packBits numbers the possible reports from 0 to stepReportCount-1, to index the cache of state transitions.
 func (r workerStepReport) packBits() uint8 {
-	return (uint8(r.step)*uint8(endings)+uint8(r.stepResult))*2 + boolToInt(r.previousStepUnsaved)
+	return (uint8(r.step)*uint8(stepOutcomeCount)+uint8(r.stepResult))*2 + boolToInt(r.previousStepUnsaved)
 }
 
 // stepOutcomes returns the field StepOutcomes of the worker's events.
@@ -60,9 +60,9 @@ func (r workerStepReport) stepOutcomes() (ends []store.Step) {
 	if r.stepResult == notEnded {
 		return ends
 	}
-	end := [endings]store.Step{
-		stepCompleted: {State: store.StepCompleted, ProviderID: text},
-		declined:      {State: store.StepDeclined, DeclineReason: text},
+	end := [stepOutcomeCount]store.Step{
+		stepCompleted: {State: store.StepCompleted, ProviderID: placeholderText},
+		declined:      {State: store.StepDeclined, DeclineReason: placeholderText},
 		notStarted:    {State: store.StepNotStarted}, newKey: {State: store.StepNotStarted, Epoch: 1},
 		timedOut: {State: store.StepStarted},
 	}[r.stepResult]

@@ -201,7 +201,7 @@ type abstractStep struct {
 // abstractSteps are in the record's order.
 type abstractSteps [stepCount + 1]abstractStep
 
-const text = "x" // any id or decline reason
+const placeholderText = "x" // any id or decline reason
 
 func abstractStepsOf(rec *store.Record) (ms abstractSteps) {
 	for i, m := range rec.Steps {
@@ -219,9 +219,9 @@ func (ms *abstractSteps) toStoreSteps() (all []store.Step) {
 		}
 		whole := store.Step{Name: m.step.String(), StartedAt: fixedNow(), State: m.state, Epoch: int(m.epoch)}
 		if m.text && m.isCompleted() {
-			whole.ProviderID = text
+			whole.ProviderID = placeholderText
 		} else if m.text {
-			whole.DeclineReason = text
+			whole.DeclineReason = placeholderText
 		}
 		all = append(all, whole)
 	}

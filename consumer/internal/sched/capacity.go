@@ -94,11 +94,11 @@ func (s *Scheduler) moveToQueuedPool(e *Entry) {
 	}
 }
 
-// releaseCapacity stops counting an entry whose run has ended, so that the worker can receive the next message without
-// waiting for the ack. It does so only on a shared queue, and not in these cases:
+// releaseReceiveCapacity stops counting an entry whose run has ended, so that the worker can receive the next message
+// without waiting for the ack. It does so only on a shared queue, and not in these cases:
 //   - The entry will not run again (it is Settling), and the next of its lane is about to take its place.
 //   - The entry should be parked. Either it is, or it did not fit and must keep the worker from receiving more.
-func (s *Scheduler) releaseCapacity(e *Entry) {
+func (s *Scheduler) releaseReceiveCapacity(e *Entry) {
 	neededNext := e.state == Settling && len(e.lane.entries) > 1
 	if s.cfg.SharedQueue && !neededNext && !s.shouldPark(e) {
 		s.setPool(e, poolIdle)

@@ -169,7 +169,7 @@ func (s *Scheduler) Finish(e *Entry, r RunResult, now time.Time) {
 	} else {
 		s.MarkSettling(e, now)
 	}
-	s.releaseCapacity(e)
+	s.releaseReceiveCapacity(e)
 }
 
 // MarkHung gives the slot and the capacity of a running entry to others. Finish follows if its job ever returns.

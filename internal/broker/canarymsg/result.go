@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// A WorkerReport is what a worker saw of a canary: a test message that shows whether the idempotency key and the other
-// attributes survive the way from producer to worker. The report holds the names of attributes, but none of their
+// An ArrivalReport is what a worker saw of a canary: a test message that shows whether the idempotency key and the
+// other attributes survive the way from producer to worker. The report holds the names of attributes, but none of their
 // values.
-type WorkerReport struct {
+type ArrivalReport struct {
 	Operation    string     `json:"operation"` // the worker's
 	Type         FieldCheck `json:"type"`      // the attribute that names the operation
 	Key          FieldCheck `json:"key"`
@@ -27,7 +27,7 @@ type WorkerReport struct {
 }
 
 // ServedOperations returns the worker's operations.
-func (r WorkerReport) ServedOperations() []string {
+func (r ArrivalReport) ServedOperations() []string {
 	if len(r.Routes) == 0 {
 		return []string{r.Operation}
 	}
@@ -54,14 +54,14 @@ const (
 )
 
 // OK reports whether everything arrived as it was sent.
-func (r WorkerReport) OK() bool {
+func (r ArrivalReport) OK() bool {
 	return r.Key.ok() && r.Tenant.ok() && r.CreatedAt.ok() && r.Type.ok()
 }
 
 func (c FieldCheck) ok() bool { return c.State == Equal || c.State == Unused }
 
 // String returns a report of several lines.
-func (r WorkerReport) String() string {
+func (r ArrivalReport) String() string {
 	outcome := "all arrived"
 	if !r.OK() {
 		outcome = "not all arrived as it was sent"

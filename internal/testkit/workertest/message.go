@@ -119,12 +119,12 @@ func NewCanaryMessage(t *testing.T, tenant string) *canary.Check {
 }
 
 // AwaitCanary polls the store for up to a minute for the worker's report on the canary.
-func AwaitCanary(t *testing.T, check *canary.Check, s store.Store) (canarymsg.WorkerReport, error) {
+func AwaitCanary(t *testing.T, check *canary.Check, s store.Store) (canarymsg.ArrivalReport, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	result, err := check.Await(ctx, s)
-	details, _ := result.(canarymsg.WorkerReport)
+	details, _ := result.(canarymsg.ArrivalReport)
 	return details, err
 }
 

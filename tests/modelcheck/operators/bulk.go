@@ -43,7 +43,7 @@ func (m *model) possibleBulkDecisions() []possibleEvent {
 		{name: "terminate --exhausted", cost: decision, applyFunc: m.bulkTerminateExhausted},
 		{name: "terminate --keys", cost: decision, applyFunc: m.bulkTerminateWithdrawn},
 	}
-	if !m.scenario.List {
+	if !m.scenario.WithKeyList {
 		return events
 	}
 	for _, verb := range []triage.Action{triage.ActionAllowRetry, triage.ActionResolve} {
@@ -72,7 +72,7 @@ func (m *model) makeKeyList(verb triage.Action) bool {
 	if verb == triage.ActionAllowRetry {
 		m.list.current = true
 		m.list.unpaid = m.providerShowsRetryIsSafe()
-		m.list.stillOwed = m.list.unpaid && m.outsidePayment == notSettled
+		m.list.stillOwed = m.list.unpaid && m.outsidePayment == noOutsidePayment
 		return m.outsidePayment != byNewOrder
 	}
 	return m.allPaid()
@@ -95,7 +95,8 @@ func (m *model) runBulkDecisionOnList(phase dedupe.Phase) bool {
 	decision := triage.Decision{
 		Action: m.list.verb, By: operatorIdentity(), SkipSteps: m.list.verb == triage.ActionResolve,
 	}
-	return m.decideBulk(must(m.tools.PlanBulk(context.Background(), list, decision, triage.RateAndProgressOptions{})))
+	return m.decideBulk(must(m.wrappedClient.PlanBulk(context.Background(), list, decision,
+		triage.RateAndProgressOptions{})))
 }
 
 // bulkTerminateWithdrawn makes its list and runs it at once. Any order may be withdrawn, so such a list is always true.
@@ -103,7 +104,8 @@ func (m *model) runBulkDecisionOnList(phase dedupe.Phase) bool {
 func (m *model) bulkTerminateWithdrawn() bool {
 	list := triage.BulkKeyList{Keys: []dedupe.Key{m.key}, Phase: m.customerVisiblePhase(), AsOf: time.Now()}
 	decision := triage.Decision{Action: triage.ActionTerminate, By: operatorIdentity()}
-	return m.decideBulk(must(m.tools.PlanBulk(context.Background(), list, decision, triage.RateAndProgressOptions{})))
+	return m.decideBulk(must(m.wrappedClient.PlanBulk(context.Background(), list, decision,
+		triage.RateAndProgressOptions{})))
 }
 
 // bulkTerminateExhausted needs no file: the command itself finds the records that have used up their attempts.

@@ -42,9 +42,9 @@ func (s *state) checkInvariant(p Invariant, holds bool) {
 }
 
 // checkPaymentInvariants is called before a step is paid. outsidePayment says whether the customer has got the money in
-// another way: by a new order, by hand or by a correction. notSettled means by none of them.
+// another way: by a new order, by hand or by a correction. noOutsidePayment means by none of them.
 func (s *state) checkPaymentInvariants(step string) {
-	s.checkInvariant(PaidOnce, !s.provider.hasPaid(step) && s.outsidePayment == notSettled)
+	s.checkInvariant(PaidOnce, !s.provider.hasPaid(step) && s.outsidePayment == noOutsidePayment)
 	s.checkInvariant(StaysTerminated, !s.terminated)
 	s.checkInvariant(CorrectionReplaces, s.outsidePayment != byCorrection)
 }
@@ -59,12 +59,12 @@ func (m *model) checkCustomerVisibleStatus() {
 		}
 		// completedButUnpaid excuses what claimonce cannot know: an operator has imported an unpaid key as done, or the
 		// provider has declined the payment after the completion.
-		m.checkInvariant(promise, m.allPaid() || m.outsidePayment != notSettled || m.completedButUnpaid)
+		m.checkInvariant(promise, m.allPaid() || m.outsidePayment != noOutsidePayment || m.completedButUnpaid)
 	}
 	if phase == dedupe.PhaseFailed {
 		// A new order is what "failed" invites, so it does not make that status false.
 		m.checkInvariant(FailedIsUnpaid, !m.anyPaid() &&
-			(m.outsidePayment == notSettled || m.outsidePayment == byNewOrder))
+			(m.outsidePayment == noOutsidePayment || m.outsidePayment == byNewOrder))
 	}
 	if m.record.State == store.StateTerminated {
 		m.checkInvariant(NoHiddenPayment, !m.hasUnrecordedPayment())

@@ -20,7 +20,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	small := model.Scenario{Recovery: model.Lookup, Decisions: 2, Faults: 1}
-	withList := model.Scenario{Recovery: model.Lookup, Decisions: 2, Faults: 2, List: true}
+	withList := model.Scenario{Recovery: model.Lookup, Decisions: 2, Faults: 2, WithKeyList: true}
 	withRestore := model.Scenario{Recovery: model.SameKey, Decisions: 1, Faults: 1, Restore: true}
 	mutants := []struct {
 		name     string
@@ -58,9 +58,9 @@ func TestMutantsAreCaught(t *testing.T) {
 func TestMutantsOfTheRunbooksAreCaught(t *testing.T) {
 	basetest.SkipUnlessLong(t)
 	t.Parallel()
-	small := model.Scenario{Recovery: model.Lookup, Decisions: 2, Faults: 1, List: true}
+	small := model.Scenario{Recovery: model.Lookup, Decisions: 2, Faults: 1, WithKeyList: true}
 	twoFaults := model.Scenario{Recovery: model.SameKey, Faults: 2, Restore: true}
-	noFaults := model.Scenario{Recovery: model.Lookup, Decisions: 4, Restore: true, List: true}
+	noFaults := model.Scenario{Recovery: model.Lookup, Decisions: 4, Restore: true, WithKeyList: true}
 	twoSteps := model.Scenario{Recovery: model.SameKey, Handler: model.TwoSteps, Decisions: 4, Faults: 1, Restore: true}
 	mutants := []struct {
 		name     string

@@ -21,8 +21,8 @@ import (
 // off one precaution, to show that it is needed.
 //
 // The model tracks two facts beside the record. m.outsidePayment says whether the customer has got the money by a new
-// order, by hand or by a corrected request; notSettled means by none of them. m.terminated says that an operator was
-// told that the operation will never run, and that none has wanted a retry since.
+// order, by hand or by a corrected request; noOutsidePayment means by none of them. m.terminated says that an operator
+// was told that the operation will never run, and that none has wanted a retry since.
 
 // operatorEvents are the actions on a single key. An operator tries a command whatever state the record is in, so it is
 // the real code that must reject it.
@@ -51,7 +51,7 @@ func operatorIdentity() triage.Actor { return triage.Actor{Name: "ann", Reason: 
 func (m *model) tryOperatorDecision(d triage.Decision) bool {
 	d.By = operatorIdentity()
 	d.Revision = m.record.Revision
-	after, err := m.tools.Decide(context.Background(), *m.record, d)
+	after, err := m.wrappedClient.Decide(context.Background(), *m.record, d)
 	if engine.IsAnyError(err, dedupe.ErrNotAllowed, triage.ErrIncompleteDecision) {
 		return false
 	}
@@ -86,13 +86,13 @@ func (m *model) completeStep() bool {
 
 // resolveAsCompleted says: "All of it happened, or was paid in another way".
 func (m *model) resolveAsCompleted() bool {
-	paid := m.allPaid() || m.outsidePayment != notSettled
+	paid := m.allPaid() || m.outsidePayment != noOutsidePayment
 	return paid && m.tryOperatorDecision(triage.Decision{Action: triage.ActionResolve, SkipSteps: true})
 }
 
 // allowRetry says: "The rest did not happen, and is still owed".
 func (m *model) allowRetry() bool {
-	if !m.providerShowsRetryIsSafe() || m.outsidePayment != notSettled {
+	if !m.providerShowsRetryIsSafe() || m.outsidePayment != noOutsidePayment {
 		return false
 	}
 	m.terminated = false
@@ -116,7 +116,7 @@ func (m *model) terminateAfterProviderCheck() bool {
 // while the key is on a list for a bulk retry (m.list), because the retry would pay too.
 func (m *model) payManually() bool {
 	blocked := m.list.holdsBackOtherPayments() && m.scenario.Mistake != AllowsManualPayAfterList
-	if !m.terminated || m.outsidePayment != notSettled || m.allPaid() || blocked {
+	if !m.terminated || m.outsidePayment != noOutsidePayment || m.allPaid() || blocked {
 		return false
 	}
 	m.outsidePayment = byHand
@@ -140,7 +140,7 @@ func (m *model) sendCorrectedRequest() bool {
 	}
 	// The corrected request is paid now, so any earlier payment that still stands makes it a double payment.
 	m.checkInvariant(CorrectionReplaces, !m.anyPaid())
-	m.checkInvariant(PaidOnce, m.outsidePayment == notSettled)
+	m.checkInvariant(PaidOnce, m.outsidePayment == noOutsidePayment)
 	m.outsidePayment = byCorrection
 	return true
 }
@@ -167,7 +167,7 @@ func (m *model) redrive() bool {
 		deadletter.Exhausted, deadletter.Permanent, deadletter.Failed, deadletter.GivenUp, deadletter.Terminated,
 	} {
 		message := &queue.Message{DeadLetterReason: reason, Identity: identity}
-		preview := must(m.tools.PreviewRedrive(context.Background(), triage.DeadLetterFilter{}, message))
+		preview := must(m.wrappedClient.PreviewRedrive(context.Background(), triage.DeadLetterFilter{}, message))
 		if preview.ShouldRedrive(triage.RedriveOptions{IncludeInvalid: true}) {
 			// The preview must hold back the dead letter of a failed or terminated operation. A redriven one leaves the
 			// dead-letter queue, so it no longer serves as evidence of a failure after a restore.

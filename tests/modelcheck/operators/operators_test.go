@@ -50,14 +50,14 @@ func TestPromisesHoldForTruthfulOperators(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	usual := []model.Scenario{
-		{Decisions: 2, Faults: 1, List: true},
+		{Decisions: 2, Faults: 1, WithKeyList: true},
 		{Decisions: 1, Faults: 1, Restore: true},
 	}
 	exhaustive := []model.Scenario{
-		{Decisions: 5, Faults: 2, List: true},
+		{Decisions: 5, Faults: 2, WithKeyList: true},
 		{Decisions: 2, Faults: 2, Restore: true},
 		{Decisions: 4, Faults: 1, Restore: true},
-		{Decisions: 2, Faults: 1, Restore: true, List: true},
+		{Decisions: 2, Faults: 1, Restore: true, WithKeyList: true},
 	}
 	for _, bounds := range basetest.UsualOrExhaustive(usual, exhaustive) {
 		t.Run(describe(bounds), func(t *testing.T) {
@@ -78,7 +78,7 @@ func TestPromisesHoldForTruthfulOperators(t *testing.T) {
 
 func describe(w model.Scenario) string {
 	text := fmt.Sprintf("decisions %d, faults %d", w.Decisions, w.Faults)
-	if w.List {
+	if w.WithKeyList {
 		text += ", a list"
 	}
 	if w.Restore {
@@ -122,7 +122,7 @@ func TestEveryEventHappensUnlessItMustNot(t *testing.T) {
 	counts := map[string]int{}
 	for _, w := range []model.Scenario{
 		{Recovery: model.SameKey, Handler: model.Call, Decisions: 1, Faults: 1, Restore: true},
-		{Recovery: model.Lookup, Handler: model.TwoSteps, Decisions: 2, Faults: 1, List: true},
+		{Recovery: model.Lookup, Handler: model.TwoSteps, Decisions: 2, Faults: 1, WithKeyList: true},
 	} {
 		for name, n := range search(t, w, model.UnmodifiedClient).Events {
 			counts[name] += n

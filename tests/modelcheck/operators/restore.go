@@ -121,14 +121,14 @@ func (m *model) closePartiallyPaid(lost *store.Record) {
 	checksDecisions := m.scenario.Mistake != FinishesTerminatedAfterRestore
 	wasDeclined := slices.ContainsFunc(lost.Steps, func(s store.Step) bool { return s.State == store.StepDeclined })
 	switch {
-	case checksDecisions && m.outsidePayment != notSettled: // An operator has finished it by hand already.
+	case checksDecisions && m.outsidePayment != noOutsidePayment: // An operator has finished it by hand already.
 		m.importAsCompleted()
 	case wasDeclined, checksDecisions && lost.State == store.StateTerminated:
 		m.provider.reverseAll()
 		m.compensated = true
 		m.importAsTerminated()
 	case m.hasUnrecordedPayment(): // A worker would repeat that step, so the operator does the others by hand.
-		m.checkInvariant(PaidOnce, m.outsidePayment == notSettled)
+		m.checkInvariant(PaidOnce, m.outsidePayment == noOutsidePayment)
 		m.outsidePayment = byHand
 		m.importAsCompleted()
 	}

@@ -13,9 +13,9 @@ type Scenario struct {
 	// Faults limits the deliveries that go wrong, and the payments that the provider declines later.
 	Faults int
 
-	List    bool            // An operator may list the key for a bulk command, and run that later, also repeatedly.
-	Restore bool            // The store may be backed up once, and restored at any later time.
-	Mistake OperatorMistake // The zero value is none.
+	WithKeyList bool            // An operator may list the key for a bulk command, and run that later, also repeatedly.
+	Restore     bool            // The store may be backed up once, and restored at any later time.
+	Mistake     OperatorMistake // The zero value is none.
 }
 
 // A Recovery is one of the recoveries that promise at most one effect.

@@ -45,10 +45,10 @@ type state struct {
 type externalPayment uint8
 
 const (
-	notSettled   externalPayment = iota
-	byNewOrder                   // The customer has ordered again, under a new key.
-	byHand                       // An operator has paid the remaining steps, for example by cheque.
-	byCorrection                 // An operator has sent a corrected request, under a new key.
+	noOutsidePayment externalPayment = iota
+	byNewOrder                       // The customer has ordered again, under a new key.
+	byHand                           // An operator has paid the remaining steps, for example by cheque.
+	byCorrection                     // An operator has sent a corrected request, under a new key.
 )
 
 // A searchBudgetUsed is how much of a [Scenario]'s bounds a history has used.

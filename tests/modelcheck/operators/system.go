@@ -42,13 +42,13 @@ type TriageClient interface {
 type model struct {
 	state
 
-	scenario Scenario
-	key      store.Key
-	steps    []string
-	request  engine.ClaimRequest
-	worker   *engine.Engine
-	client   *triage.Client
-	tools    TriageClient // wraps client
+	scenario      Scenario
+	key           store.Key
+	steps         []string
+	request       engine.ClaimRequest
+	worker        *engine.Engine
+	client        *triage.Client
+	wrappedClient TriageClient // wraps client
 }
 
 func newModel(w Scenario, tools TriageClientWrapper) *model {
@@ -58,7 +58,7 @@ func newModel(w Scenario, tools TriageClientWrapper) *model {
 	config := dedupe.Config{MaxAttempts: maxAttempts, Logger: slog.New(slog.DiscardHandler)}
 	client := must(dedupe.NewClient(singleRecordStore{&m.state}, config))
 	m.client = &triage.Client{Dedupe: client, AuditSink: discardAudit{}}
-	m.tools = tools(m.client)
+	m.wrappedClient = tools(m.client)
 
 	m.worker = must(engine.FromClient(client).WithRecovery(engine.RecoveryPolicyOf(m.recovery())))
 	// A consumer.Call is one step (a request to the provider) with nothing after it. So a lookup that finds its

@@ -45,7 +45,7 @@ func (c *checker) runCanary(ctx context.Context) error {
 			c.addErrorFindingIf(true, err.Error(), "")
 			continue
 		}
-		result, _ := results[i].(canarymsg.WorkerReport)
+		result, _ := results[i].(canarymsg.ArrivalReport)
 		c.reportCanaryResult(result)
 		c.checkRoutes(result)
 	}
@@ -72,7 +72,7 @@ func (c *checker) sendCanary(ctx context.Context, operation string) (*canary.Che
 	return check, nil
 }
 
-func (c *checker) reportCanaryResult(a canarymsg.WorkerReport) {
+func (c *checker) reportCanaryResult(a canarymsg.ArrivalReport) {
 	of := ""
 	if len(c.Worker.Operations) > 1 {
 		of = fmt.Sprintf("%q: ", a.Operation)
@@ -86,7 +86,7 @@ func (c *checker) reportCanaryResult(a canarymsg.WorkerReport) {
 
 // reportLostCanaryAttributes reports whether an attribute was lost or changed. It accepts that a worker ignores an
 // attribute, for example for a key in the body, unless a flag has named it.
-func (c *checker) reportLostCanaryAttributes(a canarymsg.WorkerReport) bool {
+func (c *checker) reportLostCanaryAttributes(a canarymsg.ArrivalReport) bool {
 	bad := func(v canarymsg.FieldCheck, named bool) bool {
 		return v.State == canarymsg.Missing || v.State == canarymsg.Changed || v.State == canarymsg.Ignored && named
 	}

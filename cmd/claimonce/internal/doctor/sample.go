@@ -250,7 +250,7 @@ func (c *checker) checkMessageType(m *queue.Message) []Finding {
 
 // checkRoutes reports the routes of a worker that has responded to a canary (the doctor's test message), and the flags
 // that contradict them.
-func (c *checker) checkRoutes(a canarymsg.WorkerReport) {
+func (c *checker) checkRoutes(a canarymsg.ArrivalReport) {
 	actual := triage.OperationRouting{
 		Operations: a.ServedOperations(), Types: map[string]string{}, DefaultOperation: a.Types[""],
 	}
