@@ -132,7 +132,7 @@ func (w *Worker) Run(ctx context.Context) error {
 }
 
 // Go runs f in the background. f must return when stop ends, because the drain waits for it.
-// Only [Processor.Start], a running job or another such f may call Go.
+// Only [Processor.OnWorkerStart], a running job or another such f may call Go.
 func (w *Worker) Go(f func(stop context.Context)) { w.background.Go(func() { f(w.stopCtx) }) }
 
 // retryStartupCheck waits out transient failures, so that a deploy survives a bad moment of the broker or the store.
@@ -234,7 +234,7 @@ func (c Config) validate() (p configcheck.Problems) {
 	p.AddIf(c.Workers > maxWorkers, "Workers is %d; it must be at most %d: start more processes", c.Workers, maxWorkers)
 	p.AddIf(c.MaxPartial < 0, "MaxPartial is %d; it must be positive (0 means no limit)", c.MaxPartial)
 	p.CheckDuration("DrainTimeout", c.DrainTimeout)
-	p.CheckDuration("Grace", c.GracePeriod)
+	p.CheckDuration("GracePeriod", c.GracePeriod)
 	p.CheckDuration("StoreTimeout", c.StoreTimeout)
 	return p
 }
@@ -244,7 +244,7 @@ func (c Config) validate() (p configcheck.Problems) {
 //
 //   - It neither receives from the source nor closes it. It calls only the processor's NewJob method.
 //   - It does not wait for a store or provider that is down. It nacks the message for 15 s to an hour, so that
-//     five receives outlast an outage of an hour, and a hundred one of a day.
+//     five receives outlast an outage of an hour, and a hundred receives outlast a day.
 //   - When ctx ends, the handlers' contexts end at once.
 //     If ctx has a deadline, the stop comes DrainTimeout before that, or after two thirds of the time if that is later.
 //

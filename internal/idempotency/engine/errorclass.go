@@ -16,15 +16,18 @@ import (
 // error, for example with NotCommitted. A wrong "no effect" could pay twice, so the most cautious wrapper wins, and
 // signs of an interrupted request can overrule a wrapper.
 
-// errorEffectClass is what a handler's error says about its effect, from the least to the most cautious.
+// errorEffectClass is what a handler's error says about its effect. Among several wrappers, the highest class
+// wins, because it permits the least. classPlain is lowest only because it is the absence of a wrapper: it does not say
+// "no effect", so resetting an error to classPlain is how this file withdraws a wrapper that cannot be trusted.
 type errorEffectClass uint8
 
 const (
 	classPlain errorEffectClass = iota // proves nothing
+	// no effect, but the provider would replay this error for the same idempotency key
 	classNewKey
-	classNotCommitted
-	classPermanent
-	classUnknown
+	classNotCommitted // no effect; retry with the same key
+	classPermanent    // no effect; don't retry
+	classUnknown      // the handler itself says that there may be an effect
 )
 
 type classifiedError struct {
@@ -66,7 +69,8 @@ type unavailableError struct {
 
 func (e *unavailableError) Unwrap() error { return e.error }
 
-// An inDoubtError comes from a step that may have taken effect. Of the wrappers inside it, only [Unknown] still counts.
+// An inDoubtError comes from a call to the provider that may have taken effect.
+// Of the wrappers inside it, only [Unknown] still counts.
 type inDoubtError struct{ error }
 
 func (e *inDoubtError) Unwrap() error { return e.error }
@@ -175,13 +179,13 @@ func classifyErrorTree(err error) (v errorEffectClass, delay time.Duration) {
 // classifyJoined classifies joined errors. If one of them may have reached the provider (a timeout, say), it ignores
 // NotCommitted and Permanent in the others: they describe another try.
 func classifyJoined(errs []error) (v errorEffectClass, delay time.Duration) {
-	open := false
+	mayHaveArrived := false
 	for _, err := range errs {
 		cv, cd := classifyErrorTree(err)
 		v, delay = max(v, cv), max(delay, cd)
-		open = open || cv == classPlain && mayHaveReachedProvider(err)
+		mayHaveArrived = mayHaveArrived || cv == classPlain && mayHaveReachedProvider(err)
 	}
-	if open && v != classUnknown {
+	if mayHaveArrived && v != classUnknown {
 		v = classPlain
 	}
 	return v, delay
