@@ -120,7 +120,7 @@ func (m *model) returnFromHandler(s *worldState, i int, v eventKind, end stepOut
 	if !m.isJob() { // A job has no step whose end it could report.
 		n.workers[i].stepResult = end
 	}
-	m.makeNextStoreCall(&n, i, v, does)
+	m.scheduleStoreCall(&n, i, v, does)
 }
 
 // isJob reports whether the scenario's handler has its effect without a step. It needs none if the effect commits in

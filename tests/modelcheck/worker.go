@@ -32,7 +32,7 @@ func (m *model) workerMoves(s *worldState, i int) {
 		m.movesBeforeStep(s, i)
 	case acting:
 		if m.Provider == Transaction { // The effect is a database write that commits together with the completion.
-			m.makeNextStoreCall(s, i, complete, "has prepared its write")
+			m.scheduleStoreCall(s, i, complete, "has prepared its write")
 			break
 		}
 		m.callProvider(s, i)
@@ -75,8 +75,8 @@ func (m *model) callStoreNow(s *worldState, i int, v eventKind) {
 	m.callStore(s, i)
 }
 
-// makeNextStoreCall makes the next call of worker i.
-func (m *model) makeNextStoreCall(s *worldState, i int, v eventKind, does string) {
+// scheduleStoreCall sets the store call that worker i makes next.
+func (m *model) scheduleStoreCall(s *worldState, i int, v eventKind, does string) {
 	n := *s
 	n.workers[i].setNextStoreCall(v)
 	m.emit(move{actor: int8(i), description: does}, n) //nolint:gosec // one of three

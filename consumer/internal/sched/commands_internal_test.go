@@ -66,9 +66,9 @@ func (h *harness) do(verb string, a arguments) {
 	case "wait":
 		h.waitUntil(h.now.Add(a.duration("", 0)))
 	case "suspend":
-		h.s.SuspendStarts()
+		h.s.NoteStartsSuspended()
 	case "resume":
-		h.s.ResumeStarts(h.now)
+		h.s.NoteStartsResumed(h.now)
 	case "advance":
 		h.s.scheduleWake(h.now)
 		h.advance()

@@ -64,8 +64,8 @@ type Scheduler struct {
 	heaps       []*readyQueueHeap // the ready queues that may be able to start an entry
 	pushSeq     uint64            // how often a ready queue has joined them
 	nextProbeAt time.Time         // when any throttled scope may next start a retry
-	suspended   bool              // see SuspendStarts
-	resumedAt   time.Time         // see ResumeStarts
+	suspended   bool              // see NoteStartsSuspended
+	resumedAt   time.Time         // see NoteStartsResumed
 	throughput  recentFastJobCounter
 
 	evictions []Eviction // for the next TakeEvictions
@@ -209,12 +209,12 @@ func (s *Scheduler) Remove(e *Entry) {
 	s.leaveScope(e)
 }
 
-// SuspendStarts notes that the caller starts no entries, as in an outage of the store.
+// NoteStartsSuspended notes that the caller starts no entries, as in an outage of the store.
 // The fault may be this worker's alone, so hold times then apply to all entries, and not only to the failing ones.
-func (s *Scheduler) SuspendStarts() { s.suspended = true }
+func (s *Scheduler) NoteStartsSuspended() { s.suspended = true }
 
-// ResumeStarts ends a suspension. The suspended time does not count as a parked entry's wait for a slot.
-func (s *Scheduler) ResumeStarts(now time.Time) {
+// NoteStartsResumed ends a suspension. The suspended time does not count as a parked entry's wait for a slot.
+func (s *Scheduler) NoteStartsResumed(now time.Time) {
 	s.suspended = false
 	s.resumedAt = now
 }

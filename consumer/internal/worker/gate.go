@@ -53,9 +53,9 @@ func (w *Worker) setIntakeBlockedLocked(r intakeBlockReason, on bool) (changed b
 	case g.isBlocked():
 		// Perhaps only this worker cannot reach the store. So on a queue such as SQS, the scheduler's time limit for
 		// holding a failing message now applies to untried messages too.
-		w.scheduler.SuspendStarts()
+		w.scheduler.NoteStartsSuspended()
 	default:
-		w.scheduler.ResumeStarts(g.clearedAt)
+		w.scheduler.NoteStartsResumed(g.clearedAt)
 	}
 	// One timer makes the worker go over all messages that it holds (monitorTick). Fire it now, so that waiting
 	// messages are nacked if one of requeueReasons holds, or are started if the gate has opened.

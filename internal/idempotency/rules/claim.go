@@ -141,7 +141,7 @@ func markInDoubtAfterCrash(next *store.Record) *store.Record {
 func (m *stateMachine) startNextAttempt(next *store.Record, e Claim) *store.Record {
 	next = clearResult(clearPreviousStateFields(next))
 	bindImportOrRedirect(next, e)
-	m.clearStaleOutage(next)
+	m.clearStaleOutage(next) // After a day without an attempt, a provider's next failure is a new outage.
 	next.State = store.StateInProgress
 	next.Recovery.Name = e.RecoveryName
 	next.Recovery.Mode = e.Mode
@@ -159,10 +159,13 @@ func (m *stateMachine) startNextAttempt(next *store.Record, e Claim) *store.Reco
 		next.Labels = maps.Clone(e.Labels)
 	}
 	next.Reason = ""
-	markInDoubtAgain(next) // An earlier finding of "no effect" does not cover this attempt.
+	// A lookup or an operator may have allowed this retry after finding no effect. That finding does not cover it.
+	markInDoubtAgain(next)
+	// The last attempt may have started a step without ending it. If that request may have taken effect, the step stays
+	// in doubt, so that the handler cannot bypass it. Otherwise it counts as never started.
 	resetOrDoubtInterruptedStep(next)
 	if i := interruptedStepIndex(next); i >= 0 {
-		next.Steps[i].DeclineReason = "" // The decline applies only to the attempts so far.
+		next.Steps[i].DeclineReason = "" // The provider rejected an earlier request, but may accept the next one.
 	}
 	next.Lease.LockedUntil = m.nowPlus(m.Lease)
 	next.Lease.HeartbeatAt = m.now
