@@ -14,7 +14,8 @@ var (
 	// ErrMissingKey ("idempotency_key_missing"): the message or request has no key where one is required. A retry
 	// cannot help.
 	ErrMissingKey = store.ErrMissingKey
-	// ErrMalformedKey ("idempotency_key_malformed"): the key or its scope cannot be accepted. A retry cannot help.
+	// ErrMalformedKey ("idempotency_key_malformed"): the key, tenant or operation name is invalid.
+	// A retry cannot help.
 	ErrMalformedKey = store.ErrMalformedKey
 	// ErrKeyReuse ("idempotency_key_reuse"): the key was used for another request. A retry cannot help. Have an
 	// operator compare the two requests, because a new key pays twice if they mean the same.
@@ -30,8 +31,8 @@ var (
 	// ErrFailed ("operation_failed"): the operation has failed or is terminated, so a retry cannot help.
 	// Check MayHaveEffect of the [FailedError] before you offer a new key.
 	ErrFailed = outcome.ErrFailed
-	// ErrExhausted ("attempts_exhausted"): the operation has used up its attempts and needs attention. A later call
-	// runs it again.
+	// ErrExhausted ("attempts_exhausted"): the operation has used up its attempts and needs attention. It has not
+	// ended: a later call, such as after a redrive, gets a new set of attempts.
 	ErrExhausted = outcome.ErrExhausted
 	// ErrNoResult ("completed_without_result"): the operation completed, but its stored result does not fit the type
 	// asked for, or its outbox messages are lost. A retry cannot help, and must not be made with a new key.
@@ -45,8 +46,8 @@ var (
 	// ErrDeclined ("the step was declined"): the provider permanently declined a [Step], so the handler may compensate
 	// its earlier steps.
 	ErrDeclined = outcome.ErrDeclined
-	// ErrSkipped ("the step is skipped"): an earlier attempt fell back from this [Step] to another, so the handler must
-	// do so again.
+	// ErrSkipped ("the step is skipped"): an earlier attempt moved on from this [Step] to an alternative, such as a
+	// second provider. The handler must take that alternative again.
 	ErrSkipped = outcome.ErrSkipped
 	// ErrNotAllowed ("not allowed by the record's state"): the record's state does not allow the call.
 	ErrNotAllowed = outcome.ErrNotAllowed
@@ -78,13 +79,16 @@ type FailedError = outcome.FailedError
 // Get it with errors.AsType[*dedupe.PanicError]. See [outcome.PanicError] for its fields.
 type PanicError = outcome.PanicError
 
+// A handler wraps its error in one of the functions below to say what the error proves about its side effect. A plain
+// error, which has no wrapper, proves nothing, so the Recovery decides whether a retry is safe.
+
 // NotCommitted says that a step, or a handler, had no effect and never will. It may run again, but completed steps
 // stay completed. Do not use it for timeouts, resets or canceled contexts: they prove nothing. It returns nil if err is
 // nil.
 //
 // An error speaks only of the last request. If your HTTP client or SDK repeats requests by itself, an earlier one may
-// have paid. A [Step] notices that if net/http has its context. With any other client, return the plain error, and
-// neither NotCommitted, [Unavailable], [RetryWithNewKey] nor [Permanent].
+// have paid. A [Step] detects such repeats if they are net/http requests with the step's context. With any other
+// client, return the error without NotCommitted, [Unavailable], [RetryWithNewKey] or [Permanent].
 //
 // These four are ignored if the error holds a gRPC status that gRPC itself can cause after the effect: Unavailable,
 // DeadlineExceeded, Canceled, Internal, Unknown, ResourceExhausted or Unimplemented. The same goes for DataLoss.

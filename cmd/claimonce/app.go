@@ -30,7 +30,7 @@ import (
 //   - The client is read-only until enableAuditedWrites, which a command calls only after confirmation: --apply,
 //     --yes or --decide.
 type app struct {
-	databaseBackend
+	openedDatabase
 
 	stdin          io.Reader
 	stdout, stderr io.Writer

@@ -52,8 +52,8 @@ type auditStore interface {
 	Check(ctx context.Context) error
 }
 
-// A databaseBackend is the database that holds the records and the audit trail.
-type databaseBackend struct {
+// An openedDatabase is the database that holds the records and the audit trail.
+type openedDatabase struct {
 	store    recordStore
 	audit    auditStore       // nil if there is no audit table
 	dynamoDB *dynamodb.Client // for the checks of "claimonce doctor"; nil on other databases
@@ -92,7 +92,7 @@ func (a *app) connectWithWorkerSettings(ctx context.Context, window time.Duratio
 	if a.postgresURL() != "" {
 		open = a.openPostgres
 	}
-	a.databaseBackend, err = open(ctx)
+	a.openedDatabase, err = open(ctx)
 	if err != nil {
 		return err
 	}
@@ -110,12 +110,12 @@ func (a *app) adminClient() *admin.Client {
 func (a *app) now() time.Time { return engine.FromClient(a.client.Dedupe).Now() }
 
 // openDynamoDB makes no call to DynamoDB.
-func (a *app) openDynamoDB(ctx context.Context) (databaseBackend, error) {
+func (a *app) openDynamoDB(ctx context.Context) (openedDatabase, error) {
 	cfg, err := a.loadAWSConfig(ctx, "DYNAMODB")
 	if err != nil {
-		return databaseBackend{}, err
+		return openedDatabase{}, err
 	}
-	b := databaseBackend{
+	b := openedDatabase{
 		dynamoDB: dynamodb.NewFromConfig(cfg), createTables: a.createDynamoTables, locate: a.dynamoTableARNOrName,
 	}
 	if !awsclient.IsEmulator(aws.ToString(b.dynamoDB.Options().BaseEndpoint)) {
@@ -172,29 +172,29 @@ const postgresTimeout = 10 * time.Second
 func (a *app) postgresURL() string { return cmp.Or(a.postgresFlag, a.getenv("CLAIMONCE_POSTGRES")) }
 
 // openPostgres makes no call to PostgreSQL.
-func (a *app) openPostgres(ctx context.Context) (databaseBackend, error) {
+func (a *app) openPostgres(ctx context.Context) (openedDatabase, error) {
 	cfg, err := pgxpool.ParseConfig(a.postgresURL())
 	switch {
 	case regexp.MustCompile(`://[^/@]*:.*@|password\s*=`).MatchString(a.postgresFlag):
-		return databaseBackend{}, usageErrorf("other users can see a password in --postgres: " +
+		return openedDatabase{}, usageErrorf("other users can see a password in --postgres: " +
 			"use PGPASSWORD or CLAIMONCE_POSTGRES")
 	case err != nil: // pgx cannot always hide the password of a malformed URL.
-		return databaseBackend{}, usageErrorf("the PostgreSQL URL is invalid, or names a file that cannot be read: " +
+		return openedDatabase{}, usageErrorf("the PostgreSQL URL is invalid, or names a file that cannot be read: " +
 			"write postgres://user@host:5432/database")
 	case a.table != "claimonce" || a.auditTable != "":
-		return databaseBackend{}, usageErrorf("both PostgreSQL and a DynamoDB table are set, " +
+		return openedDatabase{}, usageErrorf("both PostgreSQL and a DynamoDB table are set, " +
 			"by flags or CLAIMONCE_ variables: " +
 			"remove one. To choose a PostgreSQL schema, add search_path to the URL")
 	}
 	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, postgresTimeout)
 	pool, err := pgxpool.NewWithConfig(ctx, cfg)
 	if err != nil {
-		return databaseBackend{}, err
+		return openedDatabase{}, err
 	}
 	a.cleanups = append(a.cleanups, pool.Close)
 	a.table = "claimonce_records"
 	a.auditTable = "claimonce_audit"
-	return databaseBackend{
+	return openedDatabase{
 		store: postgres.New(pool), audit: pgaudit.New(pool),
 		callerIdentity: func(ctx context.Context) (role string, err error) {
 			ctx, cancel := context.WithTimeout(ctx, postgresTimeout)

@@ -2,10 +2,11 @@ package outcome
 
 import "github.com/claimonce/claimonce/internal/stdext/enum"
 
-// An Outcome is the client's decision on a claim or another event. 0 means none.
+// An Outcome says how claimonce has answered an event that could change a key's record: a claim, a lease renewal,
+// a handler's result or an operator's decision. It labels logs and metrics. 0 means none.
 type Outcome uint8
 
-// The outcomes. A claim has one of the first seven, or NotAllowed.
+// The outcomes. A claim has one of the first seven, or NotAllowed. The last four answer the other events.
 const (
 	Claimed    Outcome = iota + 1 // the caller owns the operation and is to run it
 	Replay                        // completed: replay the stored result
@@ -13,7 +14,7 @@ const (
 	InProgress                    // another owner is presumed alive
 	Pending                       // unknown: to be reconciled
 	Exhausted                     // out of attempts: dead-letter it; it is flagged for operators
-	KeyReuse                      // same key, but another request or kind of caller: rejected permanently
+	KeyReuse                      // same key, but another payload or caller type (worker, HTTP, producer)
 	Applied                       // the event was recorded
 	Repeated                      // it had been recorded before; nothing to do
 	Lost                          // the record is not the caller's (any more)
@@ -31,14 +32,15 @@ type Incident uint8
 
 // Incidents are bit flags. Test for one with incident&IncidentLeaseExpired != 0.
 const (
-	// IncidentLeaseExpired means that a lease expired without an outcome.
+	// IncidentLeaseExpired means that a lease expired without a result, usually because its worker died.
 	IncidentLeaseExpired Incident = 1 << iota
-	// IncidentContradicted means that the owner's late outcome differs from how the record was resolved.
+	// IncidentContradicted means that the late result of a worker that was presumed dead differs from what a lookup or
+	// an operator has decided meanwhile.
 	IncidentContradicted
 	// IncidentEffectByLostOwner means that a worker reports an effect of an operation that it no longer owns.
 	IncidentEffectByLostOwner
 	// IncidentNoStep means that a handler completed without calling dedupe.Step, although its recovery prevents only
-	// repeats of effects inside steps.
+	// repeats of effects inside steps. So a crash could repeat its effects.
 	// It is not reported once the operation has completed with a step in this process.
 	IncidentNoStep
 	// IncidentNeverRedelivered means that no message came to run a retryable operation again.
@@ -46,6 +48,6 @@ const (
 	// IncidentLongOutage means that an operation was flagged for operators, after a provider outage of four hours.
 	IncidentLongOutage
 	// IncidentLastStepDeclined means that a handler has caught a provider's permanent rejection of a step and
-	// succeeded, with no completed step after it.
+	// succeeded, with no completed step after it. So the operation counts as completed, but may not have paid.
 	IncidentLastStepDeclined
 )

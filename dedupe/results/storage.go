@@ -130,13 +130,13 @@ func (s *bodyStorage) regenerateResult(ctx context.Context, rec store.Record) (r
 // Replay sets what duplicates of the operation get. It is for handlers that do not return a [dedupe.Result].
 // Call it before the handler returns, and outside steps: a later attempt skips a completed step.
 func Replay(op *dedupe.Operation, r store.ReplayMode) {
-	engine.OperationOf(op).RestrictReplay(func(res *dedupe.Result) { res.Replay = r })
+	engine.OperationOf(op).RestrictResultReplay(func(res *dedupe.Result) { res.Replay = r })
 }
 
 // ValidUntil sets when the operation's result expires. Later duplicates get a regenerated result, or no body.
 // Call it before the handler returns, and outside steps: a later attempt skips a completed step.
 func ValidUntil(op *dedupe.Operation, t time.Time) {
-	engine.OperationOf(op).RestrictReplay(func(res *dedupe.Result) { res.ValidUntil = t })
+	engine.OperationOf(op).RestrictResultReplay(func(res *dedupe.Result) { res.ValidUntil = t })
 }
 
 const (

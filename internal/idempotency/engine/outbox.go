@@ -166,13 +166,15 @@ func (eng *Engine) SendOutbox(ctx context.Context, rec store.Record, replayed bo
 	return eng.ApplyEvent(ctx, rec, rules.MarkOutboxSent{Owner: rec.Lease.Owner})
 }
 
-// sendDirectly is the [SendInterceptor] that only sends.
+// sendDirectly is the [OutboxSendInterceptor] that only sends.
 func sendDirectly(ctx context.Context, _ store.OutboxMessage, send func(context.Context) error) error {
 	return send(ctx)
 }
 
 // sendUnsent sends a record's messages. If only some of them are accepted, it marks those in the record.
-func (eng *Engine) sendUnsent(ctx context.Context, rec store.Record, replayed bool, interceptor SendInterceptor) error {
+func (eng *Engine) sendUnsent(
+	ctx context.Context, rec store.Record, replayed bool, interceptor OutboxSendInterceptor,
+) error {
 	messages, err := eng.decodeMessages(ctx, rec)
 	if err != nil {
 		return &Error{Op: "dispatch", Key: rec.Key, Err: err}
@@ -220,7 +222,7 @@ func (eng *Engine) decodeMessages(ctx context.Context, rec store.Record) ([]stor
 // sendOutboxIndividually passes each message to the Sender alone, and returns the positions of those that it accepts.
 // It skips those that were accepted earlier. Groups go in parallel, and each stops at its first failure.
 func (eng *Engine) sendOutboxIndividually(
-	ctx context.Context, d store.OutboxBatch, interceptor SendInterceptor,
+	ctx context.Context, d store.OutboxBatch, interceptor OutboxSendInterceptor,
 ) (accepted []int, _ error) {
 	groups := map[[3]string][]int{}
 	for i, o := range d.Messages {
@@ -291,15 +293,15 @@ func (eng *Engine) hasRelay(key store.Key) bool {
 	return false
 }
 
-// A SendInterceptor stands between a relay and the Sender.
+// An OutboxSendInterceptor stands between a relay and the Sender.
 // It passes one message on by calling send, or returns without that.
 // It is called concurrently.
-type SendInterceptor func(ctx context.Context, o store.OutboxMessage, send func(context.Context) error) error
+type OutboxSendInterceptor func(ctx context.Context, o store.OutboxMessage, send func(context.Context) error) error
 
 // RelayOutbox is [Engine.SendOutbox] for a relay. overtaken reports that somebody else has sent the messages, before or
 // meanwhile.
 func (eng *Engine) RelayOutbox(
-	ctx context.Context, rec store.Record, interceptor SendInterceptor,
+	ctx context.Context, rec store.Record, interceptor OutboxSendInterceptor,
 ) (overtaken bool, err error) {
 	if !rec.HasUnsentMessages() {
 		return true, nil

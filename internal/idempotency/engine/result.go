@@ -217,10 +217,10 @@ func (op *Operation) AmendResult(edit func(rec store.Record, additions *store.Re
 	return nil
 }
 
-// RestrictReplay lets edit set Replay and ValidUntil, with which a handler keeps a result such as a one-time token from
-// duplicates. Unlike [Operation.AmendResult], it also works inside a step: if the call were rejected there, the token
-// would be stored and replayed.
-func (op *Operation) RestrictReplay(edit func(additions *store.Result)) {
+// RestrictResultReplay lets edit set Replay and ValidUntil, with which a handler keeps a result such as a one-time
+// token from duplicates. Unlike [Operation.AmendResult], it also works inside a step: if the call were rejected there,
+// the token would be stored and replayed.
+func (op *Operation) RestrictResultReplay(edit func(additions *store.Result)) {
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	op.resultAdditions = cmp.Or(op.resultAdditions, &store.Result{})

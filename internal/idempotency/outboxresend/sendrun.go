@@ -177,7 +177,9 @@ func (run *outboxSendRound) sendMessagesOfKey(ctx context.Context, key store.Key
 
 // sendInterceptor returns the function that wraps each send of a key.
 // It leaves out what is sent already or would stall.
-func (run *outboxSendRound) sendInterceptor(key store.Key, deadline time.Time, skips bool) engine.SendInterceptor {
+func (run *outboxSendRound) sendInterceptor(
+	key store.Key, deadline time.Time, skips bool,
+) engine.OutboxSendInterceptor {
 	return func(ctx context.Context, o store.OutboxMessage, send func(context.Context) error) error {
 		if skips && run.hasStalled(o.To) {
 			return errDestinationStalled // This is no try, so the key keeps its place in the next pass.
