@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/idempotency/retryguard"
+	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -272,7 +272,7 @@ func (w *crashableWorker) watchRequests(ctx context.Context, step string) (_ con
 		// The handler's count includes the step's requests. It is read first, because it is raised last.
 		all := w.httpRequests.Load() - before
 		// Requests that the handler has marked as read-only cannot pay, so they are excused.
-		readOnly := int64(retryguard.FromContext(ctx).Counts().ReadOnly)
+		readOnly := int64(httpretryguard.FromContext(ctx).Counts().ReadOnly)
 		if own.Load() == 0 && all > readOnly {
 			w.handlerBug.Store(new(fmt.Errorf("the step %s made its HTTP request with the handler's context, "+
 				"so it cannot stop a retry that pays twice; use the context that the step's function gets", step)))

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/idempotency/retryguard"
+	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 )
 
@@ -50,7 +50,7 @@ func (b *bank) send(req *http.Request) error {
 
 func wantRedirected(t *testing.T, r engine.RunResult) {
 	t.Helper()
-	if r.State == paid || !r.Record.InDoubt() || r.Record.Reason != retryguard.ErrRedirected.Error() {
+	if r.State == paid || !r.Record.InDoubt() || r.Record.Reason != httpretryguard.ErrRedirected.Error() {
 		t.Errorf("got %v (%s), want a step in doubt and the whole advice on redirects", r.State, r.Record.Reason)
 	}
 }
@@ -60,8 +60,8 @@ func TestPageBehindARedirectIsNoPayment(t *testing.T) {
 	for _, target := range []string{"301?/200", "302?/200", "303?/200", "302?/307?/200", "307?/302?/200"} {
 		onBothProtocols(t, target, func(t *testing.T, b *bank) {
 			wantRedirected(t, underSameKey(t, func(ctx context.Context) error { return b.pay(ctx, target) }))
-			if err := b.pay(t.Context(), target); !errors.Is(err, retryguard.ErrRedirected) {
-				t.Errorf("outside a step: got %v, want %v", err, retryguard.ErrRedirected)
+			if err := b.pay(t.Context(), target); !errors.Is(err, httpretryguard.ErrRedirected) {
+				t.Errorf("outside a step: got %v, want %v", err, httpretryguard.ErrRedirected)
 			}
 		})
 	}

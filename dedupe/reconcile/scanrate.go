@@ -6,7 +6,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/idempotency/retryguard"
+	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/tablescan"
 	"github.com/claimonce/claimonce/internal/stdext/retry"
 )
@@ -138,7 +138,7 @@ func (p *tableScanPass) refreshTableSize(ctx context.Context) {
 			return nil
 		}
 		// If ctx comes from a payment, it blocks repeated HTTP requests. The store's own are exempt.
-		size, err := estimate(retryguard.WithoutGuard(ctx))
+		size, err := estimate(httpretryguard.WithoutGuard(ctx))
 		if err == nil {
 			p.size = size
 			p.sizeFailures = 0

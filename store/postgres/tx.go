@@ -74,7 +74,7 @@ func runInOperationTx[T driverTx, R any](
 		err = engine.Misconfigured("a transaction needs pool_max_conns of at least 2")
 	}
 	if err != nil {
-		return result, engine.OperationOf(op).TrackMisconfig(wrapError("transaction", err))
+		return result, engine.OperationOf(op).RememberMisconfig(wrapError("transaction", err))
 	}
 	// A handler may call Tx in a goroutine and return early. The placeholder then keeps the operation from completing
 	// without f's writes. It also rejects a second transaction, which could deadlock.

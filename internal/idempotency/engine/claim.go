@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/keyenc"
-	"github.com/claimonce/claimonce/internal/idempotency/retryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/stdext/retry"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
@@ -257,7 +257,7 @@ func (eng *Engine) LookupIfDue(ctx context.Context, claim *ClaimResult) (changed
 	lookups := eng.cfg.Recovery.Lookups
 	// ctx may come from an outer operation's provider call, whose guard against HTTP retries could block the lookup.
 	return lookups != nil && claim.Operation == nil && claim.MessageOutcome() == MessageOutcomeUnknown &&
-		lookups.LookupIfDue(retryguard.WithoutGuard(ctx), eng.WithSingleStepOperation(""), claim.Record)
+		lookups.LookupIfDue(httpretryguard.WithoutGuard(ctx), eng.WithSingleStepOperation(""), claim.Record)
 }
 
 // ClaimWithWait is [Engine.Claim], repeated while another attempt runs.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
-	"github.com/claimonce/claimonce/internal/idempotency/retryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -129,7 +129,7 @@ func (eng *Engine) ValidateKey(key store.Key) error { return key.Validate(eng.cf
 // Load reads a record with strong consistency. If it is missing or has expired, only the Key is set.
 func (eng *Engine) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	// Inside a payment, ctx blocks repeated HTTP requests. That must not apply to the store's own requests.
-	rec, err := eng.store.Load(retryguard.WithoutGuard(ctx), key)
+	rec, err := eng.store.Load(httpretryguard.WithoutGuard(ctx), key)
 	if err != nil {
 		return store.Record{Key: key}, &Error{Op: "load", Key: key, Err: err}
 	}
@@ -153,7 +153,7 @@ func (eng *Engine) List(ctx context.Context, q store.Query) (store.Page, error) 
 		// once, but with a due time hours ahead, so skip it until then. The margin allows for a writer's fast clock.
 		q.DueBy = eng.Now().Add(eng.Rules().MaxClockSkew)
 	}
-	found, err := list(retryguard.WithoutGuard(ctx), q)
+	found, err := list(httpretryguard.WithoutGuard(ctx), q)
 	if err != nil {
 		return store.Page{}, fmt.Errorf("dedupe: list: %w", err)
 	}

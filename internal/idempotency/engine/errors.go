@@ -128,7 +128,7 @@ func CheckResultStorage(ctx context.Context, storage ResultStorage) error {
 // A MisconfiguredCall is a handler's call into claimonce, such as outbox.Send, that was rejected with
 // [store.ErrMisconfigured], in an attempt that then failed. If a consumer releases such an attempt, it does not count
 // toward MaxAttempts, so that a bad deploy does not dead-letter every message. Unless Certain is set, that holds only
-// for misconfigGracePeriod. Only errors passed to [Operation.TrackMisconfig] earn that exemption, not an
+// for misconfigGracePeriod. Only errors passed to [Operation.RememberMisconfig] earn that exemption, not an
 // ErrMisconfigured that the handler got elsewhere. Nor does a step that conflicts with an earlier attempt's steps: that
 // concerns one record, which should use up its attempts and reach an operator.
 type MisconfiguredCall struct {
@@ -153,10 +153,10 @@ func (e *configError) Error() string { return store.ErrMisconfigured.Error() + "
 
 func (e *configError) Is(target error) bool { return target == store.ErrMisconfigured }
 
-// TrackMisconfig remembers err as the attempt's [MisconfiguredCall] if it matches [store.ErrMisconfigured].
+// RememberMisconfig remembers err as the attempt's [MisconfiguredCall] if it matches [store.ErrMisconfigured].
 // It returns err.
 // Pass it the error of a call that the handler has made, such as outbox.Send.
-func (op *Operation) TrackMisconfig(err error) error {
+func (op *Operation) RememberMisconfig(err error) error {
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	return op.trackMisconfigLocked(err)

@@ -15,7 +15,7 @@ import (
 
 // hasAmbiguousRPCStatus reports whether err holds a status of gRPC, Connect or Twirp that leaves open whether the
 // server has acted. Each of them gives one code to a refused connection, and to one that broke after the effect.
-// Package retryguard, which watches a handler's HTTP requests, cannot tell the two apart: grpc-go does not use
+// Package httpretryguard, which watches a handler's HTTP requests, cannot tell the two apart: grpc-go does not use
 // net/http, and the others may get the code from a proxy, or while they read the body of a response.
 //
 // So while such a provider is down, even a refused connection counts as a call that may have taken effect.

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/keyenc"
-	"github.com/claimonce/claimonce/internal/idempotency/retryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
@@ -62,7 +62,7 @@ func (eng *Engine) AppendOutbox(
 		if eng.cfg.Results == nil {
 			continue
 		}
-		if err := eng.cfg.Results.EncodeMessage(retryguard.WithoutGuard(ctx), rec.Key, n, &all[n]); err != nil {
+		if err := eng.cfg.Results.EncodeMessage(httpretryguard.WithoutGuard(ctx), rec.Key, n, &all[n]); err != nil {
 			return list, err
 		}
 	}
@@ -259,13 +259,13 @@ func (eng *Engine) sendOutboxIndividually(
 }
 
 func (eng *Engine) callSender(ctx context.Context, d store.OutboxBatch) error {
-	return safecall.RunErrInGoroutine(func() error { return eng.cfg.Sender.Send(retryguard.WithoutGuard(ctx), d) })
+	return safecall.RunErrInGoroutine(func() error { return eng.cfg.Sender.Send(httpretryguard.WithoutGuard(ctx), d) })
 }
 
 func (eng *Engine) decodeOutboxMessage(ctx context.Context, key store.Key, n int, o *store.OutboxMessage) error {
 	switch {
 	case eng.cfg.Results != nil:
-		return eng.cfg.Results.DecodeMessage(retryguard.WithoutGuard(ctx), key, n, o)
+		return eng.cfg.Results.DecodeMessage(httpretryguard.WithoutGuard(ctx), key, n, o)
 	case o.Encoding == "":
 		return nil
 	}

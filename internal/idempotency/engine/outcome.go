@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/idempotency/retryguard"
+	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/internal/stdext/retry"
@@ -41,7 +41,7 @@ func (op *Operation) recordOutcome(ctx context.Context, res *store.Result, herr 
 	w, err := op.writeOutcome(op.withAttemptDetails(ctx, herr), ev, tried)
 	if herr == nil && errors.Is(err, store.ErrRejected) {
 		// The transaction was rejected, so the handler has failed after all.
-		r.Misconfig, herr = op.detectMisconfig(mapTxRejection(op.TrackMisconfig(err), onRejected), op.finishOptions)
+		r.Misconfig, herr = op.detectMisconfig(mapTxRejection(op.RememberMisconfig(err), onRejected), op.finishOptions)
 		ev = op.outcomeEvent(nil, herr, r.Misconfig)
 		w, err = op.writeOutcome(op.withAttemptDetails(ctx, herr), ev, tried)
 		if err == nil && w.Next.State == store.StateCompleted && w.Outcome != outcome.Lost {
@@ -397,7 +397,7 @@ func (op *Operation) notifyIfGivenUp(ctx context.Context, r *RunResult) {
 func (op *Operation) runGiveUpCallback(ctx context.Context, notice func(context.Context) error) error {
 	ctx, stop := retry.WithGracePeriod(ctx, op.engine.cfg.OutcomeTimeout)
 	defer stop()
-	ctx, cancel := context.WithTimeout(retryguard.WithoutGuard(ctx), giveUpCallbackTimeout)
+	ctx, cancel := context.WithTimeout(httpretryguard.WithoutGuard(ctx), giveUpCallbackTimeout)
 	defer cancel()
 	if calls := op.finishOptions.CallWatcher; calls != nil {
 		calls.StartCall(ctx)

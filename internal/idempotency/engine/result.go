@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/idempotency/retryguard"
+	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
 	"github.com/claimonce/claimonce/internal/stdext/retry"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"
@@ -75,7 +75,7 @@ func (eng *Engine) encodeResult(
 	defer safecall.Recover(&err, "the ResultStorage")
 	// ctx may come from an outer operation's step (a provider call), whose guard blocks repeated HTTP requests so that
 	// none pays twice. The storage's requests must be exempt.
-	return eng.cfg.Results.EncodeResult(retryguard.WithoutGuard(ctx), eng, *rec, writer, res)
+	return eng.cfg.Results.EncodeResult(httpretryguard.WithoutGuard(ctx), eng, *rec, writer, res)
 }
 
 // dropUnstorableBody logs why a body cannot be stored, and returns a result that fits any store.
@@ -144,7 +144,7 @@ func (eng *Engine) ReplayResult(ctx context.Context, rec store.Record) (store.Re
 	switch {
 	case err != nil, rec.Result == nil:
 	case eng.cfg.Results != nil:
-		res, err = eng.cfg.Results.DecodeResult(retryguard.WithoutGuard(ctx), eng, rec, res)
+		res, err = eng.cfg.Results.DecodeResult(httpretryguard.WithoutGuard(ctx), eng, rec, res)
 	case res.Blob != "":
 		err = fmt.Errorf("%w: the result is in a blob store: set Config.Results as its writer did",
 			store.ErrMisconfigured)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/idempotency/retryguard"
+	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/stdext/retry"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
@@ -169,11 +169,12 @@ func (op *Operation) abortStep(ctx context.Context, earlier store.Step, err erro
 // one step at a time. Only a completed step has no error.
 // After a panic the step stays running, so it counts as interrupted even if the handler recovers.
 func (op *Operation) runEffect(ctx context.Context, name, key string, effect EffectFunc) (store.Step, error) {
-	// An HTTP client that retries by itself could pay twice within one step. So retryguard watches the requests made
-	// with stepCtx. It blocks a second one to a host, unless the provider deduplicates or the Recovery allows repeats.
+	// An HTTP client that retries by itself could pay twice within one step. So httpretryguard watches the requests
+	// made with stepCtx. It blocks a second one to a host, unless the provider deduplicates or the Recovery
+	// allows repeats.
 	// It cannot see a request with another context, or one from a client that does not use net/http.
 	blockRetries := op.engine.cfg.Recovery.BlocksHTTPRetries(op.key.Operation, name)
-	stepCtx, guard := retryguard.WithGuard(ctx, blockRetries)
+	stepCtx, guard := httpretryguard.WithGuard(ctx, blockRetries)
 	defer guard.End() // The effect may panic.
 	began := time.Now()
 	op.trackStepForObserver(store.Step{Name: name, StartedAt: began})
@@ -210,7 +211,7 @@ const reasonSecondRequest = "a second request to one host was stopped, as it cou
 
 // warnIfExtraRequests logs what a guarded step has done beyond one request. RedactErrors would hide the step's error.
 func (op *Operation) warnIfExtraRequests(
-	ctx context.Context, name string, requests retryguard.RequestCounts, succeeded bool,
+	ctx context.Context, name string, requests httpretryguard.RequestCounts, succeeded bool,
 ) {
 	switch doubt := requests.InDoubtReasonIgnoringReads(); {
 	case requests.Blocked:
@@ -239,9 +240,9 @@ func (op *Operation) trackStepForObserver(m store.Step) {
 // classifyStep says how a step has ended. The zero Step means that it is in doubt. An error that claims "no effect" is
 // believed only if the HTTP requests that were seen agree, because an SDK's hidden earlier try may have paid. An Epoch
 // of 1 asks for a new idempotency key, because the provider would replay its cached error for the old one.
-func classifyStep(id string, err error, requests retryguard.RequestCounts) (store.Step, error) {
+func classifyStep(id string, err error, requests httpretryguard.RequestCounts) (store.Step, error) {
 	v, _ := classifyError(err)
-	_, saysNeverLeft := errors.AsType[*retryguard.NeverSentError](err)
+	_, saysNeverLeft := errors.AsType[*httpretryguard.NeverSentError](err)
 	switch doubt := requests.InDoubtReason(); {
 	case requests.Blocked && err == nil:
 		// The blocked request may have been the one with the effect, and the step may have dropped its error.
@@ -250,7 +251,7 @@ func classifyStep(id string, err error, requests retryguard.RequestCounts) (stor
 		return store.Step{}, &inDoubtError{fmt.Errorf("%s: %w", reasonSecondRequest, err)}
 	// The client followed a redirect with a GET. That GET's success says nothing about the original request.
 	case requests.Redirected() && err == nil:
-		return store.Step{}, retryguard.ErrRedirected
+		return store.Step{}, httpretryguard.ErrRedirected
 	case err == nil && len(id) > rules.MaxProviderIDBytes:
 		return store.Step{}, Unknown(&apiMisuseError{fmt.Sprintf(
 			"the step took effect, but returned %d bytes; return only an id of at most %d", len(id),

@@ -23,9 +23,9 @@ import (
 // Doubt is carried from one attempt to the next, and does not by itself stop retries. The state "unknown" does: no new
 // attempt starts until a reconciler, an operator or the owner's late report supplies the outcome.
 //
-// A record that must not fail is retried, or becomes unknown, or is exhausted: its message is dead-lettered, an
-// operator is alerted, and a redrive may run it again. A repeatable job (a consumer.Job under AtLeastOnce) can also be
-// terminated, which is as final as "failed" but promises nothing.
+// A record that must not fail is retried, or becomes unknown, or is exhausted. An exhausted record is retryable, but
+// flagged for an operator: its message is dead-lettered, and a redrive may run it again. A repeatable job (a
+// consumer.Job under AtLeastOnce) can also be terminated, which is as final as "failed" but promises nothing.
 
 func (m *stateMachine) renewLease(e RenewLease) Decision {
 	if m.isRecordAbsent() || m.rec.State != store.StateInProgress || !m.isOwner(e.Owner) {
@@ -37,9 +37,9 @@ func (m *stateMachine) renewLease(e RenewLease) Decision {
 }
 
 // complete records the owner's success, even after its lease has ended or somebody has resolved the record.
-// [fencedByOperator] has the exception.
+// [blockedByOperator] has the exception.
 func (m *stateMachine) complete(e Complete) Decision {
-	mayReport := m.isOwner(e.Owner) && !fencedByOperator(m.rec, e)
+	mayReport := m.isOwner(e.Owner) && !blockedByOperator(m.rec, e)
 	// Either this report is a repeat, or a reconciler or an operator has completed the record while the owner stalled.
 	if m.rec.State == store.StateCompleted && mayReport {
 		if m.addsMissingResult(e.Result) {
@@ -79,8 +79,8 @@ func (m *stateMachine) complete(e Complete) Decision {
 	return d
 }
 
-// fencedByOperator reports whether an operator has ended the record, and a stalled owner's event must not change it.
-func fencedByOperator(rec *store.Record, ev Event) bool {
+// blockedByOperator reports whether an operator has ended the record, and a stalled owner's event must not change it.
+func blockedByOperator(rec *store.Record, ev Event) bool {
 	e, completes := ev.(Complete)
 	switch {
 	// EndedBy is the operator's name. It is empty unless an operator has ended the record.
@@ -214,7 +214,7 @@ func (m *stateMachine) releaseClaim(e ReleaseClaim) Decision {
 	if !m.canRecordOutcome(e.Owner) {
 		// The worker never learned whether its claim was written, and that write may still arrive.
 		if e.Cause == CauseWithdrawn {
-			return m.fenceInFlightClaim(e)
+			return m.cancelInFlightClaim(e)
 		}
 		return m.handleLateOutcome(e.Owner, e.StepOutcomes)
 	}
@@ -233,8 +233,9 @@ func (m *stateMachine) releaseClaim(e ReleaseClaim) Decision {
 		return m.writeUnknown(next, e.Reason, e.Draining)
 	// A consumer.Call has no effect outside its only step, and that is not under way, so this attempt adds no Doubt.
 	case next.Recovery.HandlerKind == store.HandlerCall && !hasStartedStep(next):
-	// AtLeastOnce and SameKey allow a retry, but this attempt may have paid: a step is started, or there are no steps
-	// and this handler need not record its first. Set Doubt, so that a later decline cannot make the record failed.
+	// AtLeastOnce and SameKey allow a retry, but this attempt may have paid. Either a step is started, or the record
+	// has no steps, which proves nothing for a handler that calls the provider without recording that first.
+	// Set Doubt, so that a later decline cannot make the record failed.
 	case mayHaveUnrecordedEffect(next):
 		next.Doubt = store.DoubtOpen
 	}
@@ -254,8 +255,8 @@ func (m *stateMachine) releaseClaim(e ReleaseClaim) Decision {
 	if isHTTPWithoutEffect(next) {
 		return m.releaseWithoutAttention(next, e)
 	}
-	// The handler returned success without calling any step,
-	// although an earlier attempt had started one. It may be paying outside a step, and each retry would pay again.
+	// The handler returned success without calling any step, although an earlier attempt had started one.
+	// It may be paying outside a step, and each retry would pay again.
 	if e.SkippedAllSteps {
 		return m.decideWrite(m.toExhausted(next, e.Reason), outcome.Exhausted)
 	}
@@ -276,9 +277,9 @@ func uncountAttempt(next *store.Record) *store.Record {
 	return next
 }
 
-// fenceInFlightClaim is for a worker that got no response to its claim and gave up. That write may still arrive, and
+// cancelInFlightClaim is for a worker that got no response to its claim and gave up. That write may still arrive, and
 // would leave the record in progress without a handler. So this changes the record, to make the write's condition fail.
-func (m *stateMachine) fenceInFlightClaim(e ReleaseClaim) Decision {
+func (m *stateMachine) cancelInFlightClaim(e ReleaseClaim) Decision {
 	switch {
 	// The claim expects the revision that is still stored, so it could still succeed.
 	case e.ExpectedRevision != "" && m.rec.Revision == e.ExpectedRevision:
@@ -321,8 +322,9 @@ func CanRestoreOwnerCopy(own, stored *store.Record, ev Event, now time.Time) boo
 	}
 	// Fence rises with each claim, so a lower one in the same record means a backup from before this claim.
 	earlierAttempt := stored.CreatedAt.Equal(own.CreatedAt) && stored.Lease.Fence < own.Lease.Fence
-	final := stored.State == store.StateCompleted || fencedByOperator(stored, ev)
-	// Has a reconciler blocked this attempt's keys at the provider, or has somebody restarted or ended the operation?
+	final := stored.State == store.StateCompleted || blockedByOperator(stored, ev)
+	// Never undo a newer decision. VoidGeneration rises when a reconciler has the provider reject the idempotency keys
+	// used so far, and Restarts when an operator lets the operation start over.
 	decidedSince := stored.Downstream.VoidGeneration > own.Downstream.VoidGeneration ||
 		stored.Retry.Restarts > own.Retry.Restarts || stored.Retry.Restarts == own.Retry.Restarts && final
 	return earlierAttempt && !decidedSince

@@ -1,4 +1,4 @@
-package retryguard_test
+package httpretryguard_test
 
 import (
 	"context"
@@ -7,7 +7,7 @@ import (
 	"net/http/httptrace"
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/idempotency/retryguard"
+	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
 )
 
 // These tests call the hooks by hand, to choose their order. Package provider tests the guard under net/http.
@@ -58,7 +58,7 @@ func TestHostDecidesWhetherASecondRequestLeaves(t *testing.T) {
 		{"169.254.169.254", "169.254.169.254", true},
 		{"[fd00:ec2::23]", "[fd00:ec2::23]", true},
 	} {
-		ctx, guard := retryguard.WithGuard(t.Context(), true)
+		ctx, guard := httpretryguard.WithGuard(t.Context(), true)
 		if !send(ctx, c.first) {
 			t.Errorf("%q: the first request was stopped", c.first)
 		}
@@ -71,11 +71,12 @@ func TestHostDecidesWhetherASecondRequestLeaves(t *testing.T) {
 
 func TestContextEndsBeforeASecondRequestGetsItsConnection(t *testing.T) {
 	t.Parallel()
-	ctx, _ := retryguard.WithGuard(t.Context(), true)
+	ctx, _ := httpretryguard.WithGuard(t.Context(), true)
 	first := connect(ctx, "bank.test:443")
 	writeHeader(ctx, "bank.test")
 	httptrace.ContextClientTrace(ctx).GetConn("bank.test:443")
-	if cause := context.Cause(ctx); !errors.Is(cause, retryguard.ErrBlocked) || !errors.Is(cause, context.Canceled) {
+	if cause := context.Cause(ctx); !errors.Is(cause, httpretryguard.ErrBlocked) ||
+		!errors.Is(cause, context.Canceled) {
 		t.Errorf("got the cause %v, want ErrBlocked, which is a cancellation", cause)
 	}
 	if first.closed {
@@ -86,7 +87,7 @@ func TestContextEndsBeforeASecondRequestGetsItsConnection(t *testing.T) {
 // The hooks don't say whose header is written, so the connection that came last may be the wrong one.
 func TestConcurrentRequestsLoseEachConnectionThatMayBeTheSecond(t *testing.T) {
 	t.Parallel()
-	ctx, _ := retryguard.WithGuard(t.Context(), true)
+	ctx, _ := httpretryguard.WithGuard(t.Context(), true)
 	earlier := connect(ctx, "login.test:443")
 	writeHeader(ctx, "login.test")
 	a, b := connect(ctx, "bank.test:443"), connect(ctx, "bank.test:443")
@@ -101,7 +102,7 @@ func TestConcurrentRequestsLoseEachConnectionThatMayBeTheSecond(t *testing.T) {
 func TestEndedTapCountsNothingAndClosesNothing(t *testing.T) {
 	t.Parallel()
 	for _, blockRetries := range []bool{true, false} {
-		ctx, guard := retryguard.WithGuard(t.Context(), blockRetries)
+		ctx, guard := httpretryguard.WithGuard(t.Context(), blockRetries)
 		send(ctx, "bank.test")
 		httptrace.ContextClientTrace(ctx).GetConn("dead.test:443") // This try never gets a connection.
 		waiting := connect(ctx, "proxy.test:3128")
@@ -122,7 +123,7 @@ func TestEndedTapCountsNothingAndClosesNothing(t *testing.T) {
 // HTTP/2 writes no header for a try whose context has ended. Other steps share that try's connection.
 func TestHeaderThatMayLeaveClosesNothing(t *testing.T) {
 	t.Parallel()
-	ctx, guard := retryguard.WithGuard(t.Context(), true)
+	ctx, guard := httpretryguard.WithGuard(t.Context(), true)
 	send(ctx, "bank.test")
 	shared := connect(ctx, "bank.test:443")
 	if !send(ctx, "audit.test") || shared.closed {
@@ -136,7 +137,7 @@ func TestHeaderThatMayLeaveClosesNothing(t *testing.T) {
 
 func TestEachResponseMayHaveAHundredInterimStatuses(t *testing.T) {
 	t.Parallel()
-	ctx, guard := retryguard.WithGuard(t.Context(), true)
+	ctx, guard := httpretryguard.WithGuard(t.Context(), true)
 	trace := httptrace.ContextClientTrace(ctx)
 	for _, when := range []string{"during the step", "after the step"} {
 		trace.GotFirstResponseByte()
@@ -156,24 +157,24 @@ func (placeholder) Close() error { panic("connection operation prohibited") }
 
 func TestConnectionThatCannotBeClosedOnlyEndsTheContext(t *testing.T) {
 	t.Parallel()
-	ctx, _ := retryguard.WithGuard(t.Context(), true)
+	ctx, _ := httpretryguard.WithGuard(t.Context(), true)
 	for range 2 {
 		httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{Conn: placeholder{}})
 		writeHeader(ctx, "bank.test")
 	}
-	if cause := context.Cause(ctx); !errors.Is(cause, retryguard.ErrBlocked) {
+	if cause := context.Cause(ctx); !errors.Is(cause, httpretryguard.ErrBlocked) {
 		t.Errorf("got the cause %v, want ErrBlocked", cause)
 	}
 }
 
 func TestInnerStepsStatusDoesNotCountForTheOuterStepsRequest(t *testing.T) {
 	t.Parallel()
-	ctx, outer := retryguard.WithGuard(t.Context(), true)
+	ctx, outer := httpretryguard.WithGuard(t.Context(), true)
 	send(ctx, "bank.test")
 	trace := httptrace.ContextClientTrace(ctx)
 	trace.GotFirstResponseByte()
 	_ = trace.Got1xxResponse(100, nil)
-	_, inner := retryguard.WithGuard(ctx, true)
+	_, inner := httpretryguard.WithGuard(ctx, true)
 	inner.GotFinalStatus()
 	if outer.End().InDoubtReason() == "" {
 		t.Error("got no doubt, want one")

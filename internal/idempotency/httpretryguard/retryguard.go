@@ -1,9 +1,9 @@
-// Package retryguard tracks the HTTP requests that are made with a step's context, and can block a second one. A step
-// is a handler's call to a provider, such as a payment, and should send exactly one request.
+// Package httpretryguard tracks the HTTP requests that are made with a step's context, and can block a second one. A
+// step is a handler's call to a provider, such as a payment, and should send exactly one request.
 //
 // net/http and most SDKs repeat a request by themselves, and report only the last try. So a success can hide a second
 // payment, and "connection refused" or a status 429 can follow a try that has paid.
-package retryguard
+package httpretryguard
 
 import (
 	"context"
