@@ -281,7 +281,7 @@ func (a *parsedDeadLetterAttributes) restorePacked(raw json.RawMessage) error {
 		return errors.New("its " + packedAttributesField + " are not one attribute")
 	}
 	name := list[0].Name
-	v, err := parseSNSAttribute(list[0].Value)
+	v, err := parseAttributeJSON(list[0].Value)
 	if err != nil {
 		return err
 	}
@@ -296,8 +296,8 @@ func (a *parsedDeadLetterAttributes) restorePacked(raw json.RawMessage) error {
 	return nil
 }
 
-// parseSNSAttribute reads an attribute's value in the format of SNS.
-func parseSNSAttribute(raw json.RawMessage) (v types.MessageAttributeValue, err error) {
+// parseAttributeJSON reads an attribute's value in the format of SNS.
+func parseAttributeJSON(raw json.RawMessage) (v types.MessageAttributeValue, err error) {
 	fields, err := jsonvalue.ParseObject(string(raw))
 	if err != nil {
 		return v, err

@@ -202,7 +202,7 @@ func parseSNSAttribute(m jsonvalue.ObjectMember, twice bool) (a queue.Attribute,
 	if twice {
 		return a, errors.New("its name stands twice")
 	}
-	v, err := parseSNSAttribute(m.Value)
+	v, err := parseAttributeJSON(m.Value)
 	return toQueueAttribute(m.Name, v), err
 }
 

@@ -86,9 +86,9 @@ func BeginReconcile(ctx context.Context, eng *Engine, key store.Key, opts Reconc
 	return &ReconcileLease{Record: rec, engine: eng, event: ev}, nil
 }
 
-// CanLookup reports whether the record is reserved for this reconciler's lookup. Otherwise it was only put on the
+// IsReserved reports whether the record is reserved for this reconciler's lookup. Otherwise it was only put on the
 // attention list.
-func (l *ReconcileLease) CanLookup() bool {
+func (l *ReconcileLease) IsReserved() bool {
 	return l.event.Token != "" && rules.CanReconcile(&l.Record, l.event.ReconcileGroup, l.event.ReliesOnKey)
 }
 
