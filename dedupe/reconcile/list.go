@@ -23,6 +23,10 @@ import (
 // reading pages through both, starts the work that is due, and counts the records for the Backlog metrics. Its position
 // is saved in a shared record, the checkpoint, so that a RunOnce that runs out of time can be resumed.
 //
+// Only one process, the elected leader, does this: its passCoordinator holds the lease and saves the checkpoint. The
+// "list pass" is the task that repeats these readings. Two other tasks run beside it. The scan reads the whole table
+// for stuck records that are on no list, and the delay queue rechecks single records that this process has scheduled.
+//
 // Nothing new starts after ctx has ended. Lookups that have started run on workCtx, which ends later.
 
 // A record is "listed" while it is on one of the lists, and its Attention.At says since when, though a failed retry can
