@@ -13,17 +13,29 @@ const (
 	UnknownOperation         = "operation_unknown"
 	MalformedBody            = "body_malformed"             // the source or the handler cannot read the message
 	KeyReuse                 = "idempotency_key_reuse"      // the key was used for another request
-	OperationNameShared      = "operation_name_shared"      // SendTx or an HTTP route has the worker's operation name
 	OlderThanWindow          = "older_than_window"          // the message is so old that its record may have expired
 	MalformedCreatedAt       = "created_at_malformed"       // the worker cannot use the operation's creation time
 	UnknownFingerprintScheme = "fingerprint_scheme_unknown" // the record's fingerprint was made with other settings
-	Failed                   = "operation_failed"           // the operation has failed permanently, without an effect
-	GivenUp                  = "given_up"                   // like Failed, but the handler returned dedupe.GiveUp
-	Terminated               = "operation_terminated"       // ended, but may have taken effect: don't order again
-	Permanent                = "permanent"                  // the failure is final, but a part may have taken effect
-	Exhausted                = "attempts_exhausted"         // the operation has used up its attempts
-	OutcomePending           = "outcome_pending"            // the outcome has been unknown for too long
-	// OutboxUnsent: the operation completed, but its messages were not sent in time.
+	// OperationNameShared: a producer or an HTTP route wrote the record, under the worker's operation name. Its
+	// completion does not mean that the worker's work is done, so the message must not be skipped as a duplicate.
+	OperationNameShared = "operation_name_shared"
+
+	// Failed: the operation has ended, and certainly had no effect. Its requester may use a new key.
+	Failed = "operation_failed"
+	// GivenUp is like Failed, but the handler chose to stop the retries by returning dedupe.GiveUp.
+	GivenUp = "given_up"
+	// Terminated: an operator has ended the operation, or a job has ended after an attempt that may have taken effect.
+	// A request under a new key could repeat the effect.
+	Terminated = "operation_terminated"
+	// Permanent: the handler returned dedupe.Permanent, but a step or an earlier attempt may have taken effect.
+	// Unlike the three above, the operation has not ended, and waits for an operator.
+	Permanent = "permanent"
+
+	Exhausted      = "attempts_exhausted" // the operation has used up its attempts
+	OutcomePending = "outcome_pending"    // the outcome has been unknown for too long
+
+	// OutboxUnsent: the operation completed, but the messages that it stored for sending were not sent in time.
 	OutboxUnsent = "outbox_unsent"
-	OutboxLost   = "outbox_lost" // the operation completed, but its unsent messages are gone
+	// OutboxLost is like OutboxUnsent, but those stored messages are gone, so no retry can send them.
+	OutboxLost = "outbox_lost"
 )
