@@ -47,7 +47,7 @@ func (w *Worker) startCrashableWorker(
 ) (p *crashableWorker, err error) {
 	p = &crashableWorker{Store: records, w: w, outcome: o}
 	// The config is the program's own, so replace or drop the parts that may point at production.
-	cfg.Source = settlementRecordingSource{&p.settlement}
+	cfg.Source = settlementRecordingStub{&p.settlement}
 	cfg.Store = p
 	cfg.Logger = slog.New(slog.NewTextHandler(p, nil))
 	cfg.Dedupe.Sender = outbox.SendFunc(p.captureOutboxMessages)
@@ -131,22 +131,22 @@ func (w *crashableWorker) Write(line []byte) (int, error) {
 	return w.w.t.Output().Write(line)
 }
 
-// A settlementRecordingSource only notes how a delivery ends, because the Worker hands each message over itself.
-type settlementRecordingSource struct{ settlement *queue.Settlement }
+// A settlementRecordingStub only notes how a delivery ends, because the Worker hands each message over itself.
+type settlementRecordingStub struct{ settlement *queue.Settlement }
 
-func (settlementRecordingSource) Describe() queue.Capabilities {
+func (settlementRecordingStub) Describe() queue.Capabilities {
 	return queue.Capabilities{Name: "consumertest", UniqueIDs: true}
 }
 
-func (settlementRecordingSource) Extend(context.Context, *queue.Message) error { return nil }
+func (settlementRecordingStub) Extend(context.Context, *queue.Message) error { return nil }
 
-func (settlementRecordingSource) Close(context.Context) error { return nil }
+func (settlementRecordingStub) Close(context.Context) error { return nil }
 
-func (settlementRecordingSource) Receive(context.Context, int) ([]*queue.Message, error) {
+func (settlementRecordingStub) Receive(context.Context, int) ([]*queue.Message, error) {
 	return nil, errors.ErrUnsupported
 }
 
-func (s settlementRecordingSource) Settle(
+func (s settlementRecordingStub) Settle(
 	_ context.Context, _ *queue.Message, d queue.Settlement,
 ) (moved bool, _ error) {
 	*s.settlement = d

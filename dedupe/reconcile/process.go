@@ -226,13 +226,13 @@ func (r *operationReconciler) handleStoreError(
 	return r.recheckSoon()
 }
 
-// maxSeenCacheSize bounds a seenMarkerSet: some 10 MB.
+// maxSeenCacheSize bounds a seenFactSet: some 10 MB.
 const maxSeenCacheSize = 250_000
 
-// seenMarkerSet remembers what the reconciler has learned or reported about records. Each poll returns the same
+// seenFactSet remembers what the reconciler has learned or reported about records. Each poll returns the same
 // unresolved records, and would otherwise load and report them again. When the set is full it forgets everything, which
 // costs one more read or report per record.
-type seenMarkerSet struct {
+type seenFactSet struct {
 	mu    sync.Mutex
 	known map[seenRecordMarker]struct{}
 }
@@ -252,13 +252,13 @@ func skippedRecordMarker(rec store.Record) seenRecordMarker {
 }
 
 // loadedUnknownMarker marks an unknown outcome that the reconciler has loaded. Unless it has a skippedRecordMarker too,
-// the reconciler looks it up. The two share a seenMarkerSet, so both are forgotten and learned again together.
+// the reconciler looks it up. The two share a seenFactSet, so both are forgotten and learned again together.
 func loadedUnknownMarker(rec store.Record) seenRecordMarker {
 	return newSeenRecordMarker("loaded_unknown", rec.Key, rec.Attention.At, "")
 }
 
 // awaitsOtherGroupMarker marks a listed record that waits for another reconcile group.
-// It shares a seenMarkerSet with skippedRecordMarker too.
+// It shares a seenFactSet with skippedRecordMarker too.
 func awaitsOtherGroupMarker(rec store.Record) seenRecordMarker {
 	return newSeenRecordMarker("other_group", rec.Key, rec.Attention.At, "")
 }
@@ -274,7 +274,7 @@ func unusableRecordMarker(key dedupe.Key, why error) seenRecordMarker {
 }
 
 // add is false if it is known already.
-func (s *seenMarkerSet) add(k seenRecordMarker) bool {
+func (s *seenFactSet) add(k seenRecordMarker) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, known := s.known[k]; known {
@@ -287,7 +287,7 @@ func (s *seenMarkerSet) add(k seenRecordMarker) bool {
 	return true
 }
 
-func (s *seenMarkerSet) has(k seenRecordMarker) bool {
+func (s *seenFactSet) has(k seenRecordMarker) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, known := s.known[k]

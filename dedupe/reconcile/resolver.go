@@ -45,8 +45,8 @@ type operationReconciler struct {
 
 	// Each of these guards itself. The resolver has no lock of its own, and holds none during a call.
 	queue           *delayQueue
-	seenFacts       seenMarkerSet // saves loading a record at each poll, such as one that it cannot resolve
-	reportedFacts   seenMarkerSet // records reported as given up or unusable
+	seenFacts       seenFactSet   // saves loading a record at each poll, such as one that it cannot resolve
+	reportedFacts   seenFactSet   // records reported as given up or unusable
 	lookupsInFlight keySet        // of lookups that have not returned
 	workerSlots     chan struct{} // one for each record that is worked on
 	lookupSlots     chan struct{} // one for each lookup under way, those that hang too

@@ -16,6 +16,10 @@ import (
 // A step is one call to the provider (dedupe.Step), and it is in doubt if it may have taken effect. An operation can
 // end without success in two states. A failed one had no effect. A terminated one was stopped by an operator or by its
 // handler, and may have had an effect. "Given up" is not a state: it says that the handler chose to end the operation.
+//
+// The advice depends on how uncertain an effect is. MayHaveEffect says that an earlier attempt may have had one, and
+// InDoubt that a repeat could also do harm. Retries may go on in both cases, but not in the state unknown.
+// NeedsProviderCheck says that nobody has yet resolved such a doubt of a retryable record. See doubt.go for each.
 
 // OperatorAdvice explains a record to the operator on call.
 //

@@ -107,7 +107,7 @@ func (c *Client) scan(ctx context.Context, f RecordFilter) (found []store.Record
 // ScanForKeyHash scans the table for the key in the scope that has this hash, as logs show it. The key is zero if no
 // record has that hash. afterPage, if set, gets the position after each page, and may end the search with an error.
 func ScanForKeyHash(
-	ctx context.Context, job *tablescan.OperatorScan, s Scope, hash string,
+	ctx context.Context, job *tablescan.OnDemandScan, s Scope, hash string,
 	afterPage func(tablescan.ResumePosition) error,
 ) (found dedupe.Key, _ error) {
 	check := func(key dedupe.Key) {

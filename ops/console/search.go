@@ -102,7 +102,7 @@ func (c *Console) estimateScan(ctx context.Context) *scanCostEstimate {
 	return c.estimateScanJob(tablescan.NewOperatorScan(ctx, eng, tablescan.Options{}))
 }
 
-func (c *Console) estimateScanJob(job *tablescan.OperatorScan) *scanCostEstimate {
+func (c *Console) estimateScanJob(job *tablescan.OnDemandScan) *scanCostEstimate {
 	estimate := &scanCostEstimate{MaxRecords: minScanBudget}
 	if !c.mustHideTableSize() {
 		estimate.TableSize = job.EstimatedRecords()

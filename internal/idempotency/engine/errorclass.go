@@ -22,12 +22,11 @@ import (
 type errorEffectClass uint8
 
 const (
-	classPlain errorEffectClass = iota // proves nothing
-	// no effect, but the provider would replay this error for the same idempotency key
-	classNewKey
-	classNotCommitted // no effect; retry with the same key
-	classPermanent    // no effect; don't retry
-	classUnknown      // the handler itself says that there may be an effect
+	classPlain        errorEffectClass = iota // proves nothing
+	classNewKey                               // no effect, but the provider would replay this error for the same key
+	classNotCommitted                         // no effect; retry with the same key
+	classPermanent                            // no effect; don't retry
+	classUnknown                              // the handler itself says that there may be an effect
 )
 
 type classifiedError struct {

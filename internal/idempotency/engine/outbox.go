@@ -80,7 +80,7 @@ func (eng *Engine) outboxKey(id string) string {
 	if errors.Is(eng.ValidateKey(store.Key{ID: id}), store.ErrMissingKey) {
 		return ""
 	}
-	return keyenc.EncodeOutboxKey(id, eng.cfg.KeyCharacters)
+	return keyenc.SanitizeOutboxKey(id, eng.cfg.KeyCharacters)
 }
 
 func (eng *Engine) checkOutboxMessage(key store.Key, o store.OutboxMessage) (err error) {

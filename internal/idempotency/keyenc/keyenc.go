@@ -1,6 +1,6 @@
 // Package keyenc turns external ids, such as a field of a message's body, into valid idempotency keys and tenants,
 // whose alphabet and length are limited. Different ids never give the same text, or one operation would be skipped as
-// the duplicate of another. The exception is that [EncodeOutboxKey] leaves its own results as they are.
+// the duplicate of another. The exception is that [SanitizeOutboxKey] leaves its own results as they are.
 //
 // Stored records depend on this encoding, so it must never change.
 package keyenc
@@ -45,15 +45,15 @@ func MayBeEncoded(key store.Key) bool {
 	return key.Validate(ExtraCharacters) == nil && !strings.ContainsAny(StripEscapes(key.ID), "%~")
 }
 
-// digestPrefix stands before the digest at the end of a key that [EncodeOutboxKey] has respelled.
+// digestPrefix stands before the digest at the end of a key that [SanitizeOutboxKey] has respelled.
 const digestPrefix = ".sha256-"
 
-// EncodeOutboxKey spells the key of an outbox message so that its receiver accepts it. A key that is valid with the
+// SanitizeOutboxKey spells the key of an outbox message so that its receiver accepts it. A key that is valid with the
 // extra characters stays as it is. Any other gets _ for each unusual character, and ends in a digest of the whole id.
 //
 // A respelled key is valid, so it stays the same at each further hop. Otherwise a worker that gets both a message and
 // a forwarder's copy would run twice. Two ids therefore collide only if one of them spells out the other's digest.
-func EncodeOutboxKey(id, extra string) string {
+func SanitizeOutboxKey(id, extra string) string {
 	if (store.Key{Operation: "any", ID: id}).Validate(extra) == nil {
 		return id
 	}

@@ -12,17 +12,17 @@ import (
 func TestEncodingIsPinned(t *testing.T) {
 	long := strings.Repeat("a", 300)
 	for got, want := range map[string]string{
-		keyenc.EncodeKey("re_17.a:b-c"):           "re_17.a:b-c",
-		keyenc.EncodeKey("jo+1@example.com/x="):   "jo+1@example.com/x=",
-		keyenc.EncodeKey("a b,%~\xff"):            "a%20b%2C%25%7E%FF",
-		keyenc.EncodeKey("eu", "Müller"):          "eu,M%C3%BCller",
-		keyenc.EncodeKey(long):                    long[:211] + "~mDX6a_TiCpueqBJQYwLpiYJyGmz40srmevVxKb8hrpA",
-		keyenc.EncodeTenant("Müller & Co\n"):      "Müller & Co%0A",
-		keyenc.EncodeOutboxKey("re_17.a:b-c", ""): "re_17.a:b-c",
-		keyenc.EncodeOutboxKey("a/b", "/"):        "a/b",
-		keyenc.EncodeOutboxKey("a/b", ""):         "a_b.sha256-wUzdwDP2S53qgOpnXPKAoBXmclFgkKViZ4EVPcaP6hE",
-		keyenc.EncodeOutboxKey(long, ""):          long[:204] + ".sha256-mDX6a_TiCpueqBJQYwLpiYJyGmz40srmevVxKb8hrpA",
-		keyenc.EncodeTenant(long):                 long[:84] + "~mDX6a_TiCpueqBJQYwLpiYJyGmz40srmevVxKb8hrpA",
+		keyenc.EncodeKey("re_17.a:b-c"):             "re_17.a:b-c",
+		keyenc.EncodeKey("jo+1@example.com/x="):     "jo+1@example.com/x=",
+		keyenc.EncodeKey("a b,%~\xff"):              "a%20b%2C%25%7E%FF",
+		keyenc.EncodeKey("eu", "Müller"):            "eu,M%C3%BCller",
+		keyenc.EncodeKey(long):                      long[:211] + "~mDX6a_TiCpueqBJQYwLpiYJyGmz40srmevVxKb8hrpA",
+		keyenc.EncodeTenant("Müller & Co\n"):        "Müller & Co%0A",
+		keyenc.SanitizeOutboxKey("re_17.a:b-c", ""): "re_17.a:b-c",
+		keyenc.SanitizeOutboxKey("a/b", "/"):        "a/b",
+		keyenc.SanitizeOutboxKey("a/b", ""):         "a_b.sha256-wUzdwDP2S53qgOpnXPKAoBXmclFgkKViZ4EVPcaP6hE",
+		keyenc.SanitizeOutboxKey(long, ""):          long[:204] + ".sha256-mDX6a_TiCpueqBJQYwLpiYJyGmz40srmevVxKb8hrpA",
+		keyenc.EncodeTenant(long):                   long[:84] + "~mDX6a_TiCpueqBJQYwLpiYJyGmz40srmevVxKb8hrpA",
 	} {
 		if got != want {
 			t.Errorf("got %s, want %s", got, want)
@@ -61,17 +61,17 @@ func FuzzOutboxKeysStayDifferentAndValid(f *testing.F) {
 	f.Add("a b", "a%20b")
 	f.Add("\xff", "\ufffd")
 	f.Add(long+"a", long+"b")
-	f.Add("a@b", keyenc.EncodeOutboxKey("a@b", ""))
-	f.Add(long, keyenc.EncodeOutboxKey(long, ""))
+	f.Add("a@b", keyenc.SanitizeOutboxKey("a@b", ""))
+	f.Add(long, keyenc.SanitizeOutboxKey(long, ""))
 	f.Fuzz(func(t *testing.T, a, b string) {
-		key := store.Key{Operation: "o", ID: keyenc.EncodeOutboxKey(a, "")}
+		key := store.Key{Operation: "o", ID: keyenc.SanitizeOutboxKey(a, "")}
 		if err := key.Validate(""); err != nil {
 			t.Error(err)
 		}
-		if again := keyenc.EncodeOutboxKey(key.ID, ""); again != key.ID {
+		if again := keyenc.SanitizeOutboxKey(key.ID, ""); again != key.ID {
 			t.Errorf("%q became %q at the next hop", key.ID, again)
 		}
-		other := keyenc.EncodeOutboxKey(b, "")
+		other := keyenc.SanitizeOutboxKey(b, "")
 		if same := a == b || a == other || b == key.ID; (key.ID == other) != same {
 			t.Errorf("%q and %q are not told apart", a, b)
 		}

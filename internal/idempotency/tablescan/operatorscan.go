@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The defaults of an [OperatorScan]. Rates are in records per second.
+// The defaults of an [OnDemandScan]. Rates are in records per second.
 const (
 	fixedCapacityRate      = 5000
 	minOnDemandRate        = 25_000 // about the speed of a single reader
@@ -44,10 +44,10 @@ const (
 	assumedRecordBytes = 1 << 10
 )
 
-// ErrStop ends an [OperatorScan] early and without an error, if its callback returns it.
+// ErrStop ends an [OnDemandScan] early and without an error, if its callback returns it.
 var ErrStop = errors.New("the scan has found enough")
 
-// Options are an operator's choices for an [OperatorScan].
+// Options are an operator's choices for an [OnDemandScan].
 type Options struct {
 	// Rate is the most records to read per second. It may be infinite. Default: what the table's size calls for.
 	Rate float64
@@ -55,7 +55,7 @@ type Options struct {
 	Progress func(Progress)
 }
 
-// Progress says how far an [OperatorScan] has come. The estimates are 0 if the table's size is unknown or was too low.
+// Progress says how far an [OnDemandScan] has come. The estimates are 0 if the table's size is unknown or was too low.
 type Progress struct {
 	Scanned       int64
 	Total         int64
@@ -67,9 +67,9 @@ type Progress struct {
 // CostInDollars returns the price of read units on on-demand DynamoDB in us-east-1.
 func CostInDollars(readUnits float64) float64 { return readUnits * dollarsPerReadUnit }
 
-// An OperatorScan is a scan of whole records that an operator waits for: a comparison, an export or a search. All of
+// An OnDemandScan is a scan of whole records that an operator waits for: a comparison, an export or a search. All of
 // them share the defaults above. Such a scan never skips a page.
-type OperatorScan struct {
+type OnDemandScan struct {
 	// Query and Prepare are as in [Scanner].
 	Query   store.Query
 	Prepare func(context.Context, store.Page) (commit func() error)
@@ -82,15 +82,15 @@ type OperatorScan struct {
 	sizeErr error
 }
 
-// A RecordLister is what an [OperatorScan] needs of the engine.
+// A RecordLister is what an [OnDemandScan] needs of the engine.
 type RecordLister interface {
 	List(ctx context.Context, q store.Query) (store.Page, error)
 	Store() store.Store
 }
 
 // NewOperatorScan asks for the table's size, and plans a scan.
-func NewOperatorScan(ctx context.Context, table RecordLister, opts Options) *OperatorScan {
-	j := &OperatorScan{Query: store.Query{Full: true}, opts: opts, table: table}
+func NewOperatorScan(ctx context.Context, table RecordLister, opts Options) *OnDemandScan {
+	j := &OnDemandScan{Query: store.Query{Full: true}, opts: opts, table: table}
 	if size := table.Store().Describe().Size; size != nil {
 		j.size, j.sizeErr = size(ctx)
 	}
@@ -98,10 +98,10 @@ func NewOperatorScan(ctx context.Context, table RecordLister, opts Options) *Ope
 }
 
 // EstimatedRecords returns the table's approximate size, or 0 if that is unknown.
-func (o *OperatorScan) EstimatedRecords() int64 { return o.size.Records }
+func (o *OnDemandScan) EstimatedRecords() int64 { return o.size.Records }
 
 // ReadUnits returns what DynamoDB would bill for so many of the table's records.
-func (o *OperatorScan) ReadUnits(records int64) float64 {
+func (o *OnDemandScan) ReadUnits(records int64) float64 {
 	recordBytes := float64(assumedRecordBytes)
 	if o.hasBilledReads() {
 		recordBytes = float64(o.size.Bytes) / float64(o.size.Records)
@@ -110,11 +110,11 @@ func (o *OperatorScan) ReadUnits(records int64) float64 {
 }
 
 // hasBilledReads reports whether the store gives the size in bytes by which a scan is billed, as DynamoDB does.
-func (o *OperatorScan) hasBilledReads() bool { return o.size.Bytes > 0 && o.size.Records > 0 }
+func (o *OnDemandScan) hasBilledReads() bool { return o.size.Bytes > 0 && o.size.Records > 0 }
 
 // rateLimit returns the most records to read per second. There is a limit even by default: the scanner slows down when
 // the table throttles it, but by then the workers are throttled too.
-func (o *OperatorScan) rateLimit() float64 {
+func (o *OnDemandScan) rateLimit() float64 {
 	switch {
 	case o.opts.Rate > 0:
 		return o.opts.Rate
@@ -127,7 +127,7 @@ func (o *OperatorScan) rateLimit() float64 {
 	return fixedCapacityRate
 }
 
-func (o *OperatorScan) readerCount() int {
+func (o *OnDemandScan) readerCount() int {
 	if o.hasBilledReads() {
 		return maxReaders
 	}
@@ -135,12 +135,12 @@ func (o *OperatorScan) readerCount() int {
 }
 
 // segmentCount leaves a small table in one piece, so its scan needs few calls and has a stable order.
-func (o *OperatorScan) segmentCount() int {
+func (o *OnDemandScan) segmentCount() int {
 	return int(min(max(1, o.size.Records/recordsPerSegment, o.size.Bytes/bytesPerSegment), maxJobSegments))
 }
 
 // EstimateDuration returns how long so many records take, if neither the CPU nor the network holds the scan up.
-func (o *OperatorScan) EstimateDuration(records int64) time.Duration {
+func (o *OnDemandScan) EstimateDuration(records int64) time.Duration {
 	const pageUnits = (1 << 20) / BytesPerReadUnit
 	pagesPerSecond := float64(min(o.readerCount(), o.segmentCount())) / nominalPageLatency.Seconds()
 	return durationAtRate(min(o.rateLimit(), pagesPerSecond*pageUnits/o.ReadUnits(1)), records)
@@ -152,7 +152,7 @@ func durationAtRate(rate float64, records int64) time.Duration {
 }
 
 // Run scans the table, and calls handle as [Scanner.Run] does.
-func (o *OperatorScan) Run(ctx context.Context, handle func(store.Page, ResumePosition) error) error {
+func (o *OnDemandScan) Run(ctx context.Context, handle func(store.Page, ResumePosition) error) error {
 	at := o.ResumeFrom
 	at.Segments = cmp.Or(at.Segments, o.segmentCount())
 	began := time.Now()
@@ -184,14 +184,14 @@ func (o *OperatorScan) Run(ctx context.Context, handle func(store.Page, ResumePo
 	return err
 }
 
-func (o *OperatorScan) unknownSizeWarning() error {
+func (o *OnDemandScan) unknownSizeWarning() error {
 	if o.sizeErr == nil {
 		return nil
 	}
 	return fmt.Errorf("the table's size is unknown, so the scan may be slow: %w", o.sizeErr)
 }
 
-func (o *OperatorScan) reportProgress(at ResumePosition, began time.Time, err error) {
+func (o *OnDemandScan) reportProgress(at ResumePosition, began time.Time, err error) {
 	if o.opts.Progress == nil {
 		return
 	}

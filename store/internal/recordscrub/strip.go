@@ -2,6 +2,9 @@
 //
 // A finished record stays forever if a reconciler has made the provider permanently reject one of its idempotency keys,
 // because a new record would derive the same key again. No TTL removes such a record's data, so this package does.
+//
+// It runs for "claimonce export --remove", after the record has been saved to a file. The record's state stays, so a
+// duplicate still does not run. It is only told that the result was archived.
 package recordscrub
 
 import (

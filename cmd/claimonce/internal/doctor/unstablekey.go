@@ -11,18 +11,18 @@ import (
 // An idempotency key must stay the same when its producer retries. A key that was copied from a trace, request or
 // message id does not, so the retry would take effect again. This file detects such keys in sampled messages.
 
-// An idLifetime is how long an id stays the same, as far as its name tells.
-type idLifetime int
+// An idStability is how long an id stays the same, as far as its name tells.
+type idStability int
 
 const (
-	lifetimeStable          idLifetime = iota // as far as anybody can tell
-	lifetimeMaybePerAttempt                   // it depends on the producer
-	lifetimePerAttempt                        // a producer's retry has a new id
+	lifetimeStable          idStability = iota // as far as anybody can tell
+	lifetimeMaybePerAttempt                    // it depends on the producer
+	lifetimePerAttempt                         // a producer's retry has a new id
 )
 
 // findShortLivedIDWithKey finds a short-lived id, such as a trace id, that contains the key.
 // own names the key's attributes.
-func findShortLivedIDWithKey(m *queue.Message, key string, own ...string) (name string, lifetime idLifetime) {
+func findShortLivedIDWithKey(m *queue.Message, key string, own ...string) (name string, lifetime idStability) {
 	if key == "" {
 		return "", lifetimeStable
 	}
@@ -44,7 +44,7 @@ func findShortLivedIDWithKey(m *queue.Message, key string, own ...string) (name 
 
 // guessIDLifetime knows the names that libraries and brokers use.
 // A business name, such as refund_request_id, is stable.
-func guessIDLifetime(name string) idLifetime {
+func guessIDLifetime(name string) idStability {
 	name = strings.Map(func(r rune) rune {
 		if unicode.IsLetter(r) || unicode.IsDigit(r) {
 			return unicode.ToLower(r)

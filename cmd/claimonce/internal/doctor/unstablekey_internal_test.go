@@ -15,7 +15,7 @@ func TestTwinsOfTheKey(t *testing.T) {
 	)
 	for _, c := range []struct {
 		name, value, key string
-		want             idLifetime
+		want             idStability
 	}{
 		{"message_id", uuid, uuid, lifetimePerAttempt},
 		{"MessageId", uuid, uuid, lifetimePerAttempt},
