@@ -35,6 +35,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/internal/aws/sqsclient"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/testnamespace"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
@@ -113,7 +114,8 @@ func newStack(t testing.TB, fifo bool) *Stack {
 	}
 	cfg := aws.Config{Region: region, Credentials: credentials.NewStaticCredentialsProvider("test", "test", "")}
 	cfg.BaseEndpoint = new(s.addEndpointToEnv("SQS"))
-	s.sqs = awssqs.NewFromConfig(cfg)
+	// Without these options, the SDK can lose the response to a send, and its retry adds a message to the test.
+	s.sqs = awssqs.NewFromConfig(cfg, sqsclient.ApplyOptions)
 	cfg.BaseEndpoint = new(s.addEndpointToEnv("DYNAMODB"))
 	s.dynamo = dynamodb.NewFromConfig(cfg)
 
