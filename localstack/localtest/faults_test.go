@@ -140,15 +140,13 @@ func TestJobRunsOnceDespiteDynamoDBFaults(t *testing.T) {
 
 func TestTimeoutEndsTheWaitForAnEmptyQueue(t *testing.T) {
 	t.Parallel()
-	f, done := &fatal{TB: t}, make(chan struct{})
-	go func() {
-		defer close(done)
+	why := failureOf(t, func(f *fatal) {
 		stack := localtest.New(f)
 		stack.Timeout = time.Nanosecond
 		stack.Send(consumertest.Message("k", 1))
 		stack.Wait()
-	}()
-	if <-done; !strings.Contains(f.why, "still in the queue after 1ns") {
-		t.Errorf("got the failure %q, want one after the Timeout", f.why)
+	})
+	if !strings.Contains(why, "still in the queue after 1ns") {
+		t.Errorf("got the failure %q, want one after the Timeout", why)
 	}
 }

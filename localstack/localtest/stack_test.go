@@ -86,6 +86,16 @@ func (f *fatal) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
+// failureOf returns the message with which test fails, or "". It needs a goroutine, because the failure ends that.
+func failureOf(t *testing.T, test func(*fatal)) string {
+	t.Helper()
+	f := &fatal{TB: t}
+	var run sync.WaitGroup
+	run.Go(func() { test(f) })
+	run.Wait()
+	return f.why
+}
+
 func TestMistakesFailTheTest(t *testing.T) {
 	for url, want := range map[string]string{
 		"https://sqs.eu-west-1.amazonaws.com": "is the real AWS",
@@ -93,15 +103,13 @@ func TestMistakesFailTheTest(t *testing.T) {
 		"":                                    "Recovery is required",
 	} {
 		point(t, url)
-		f, done := &fatal{TB: t}, make(chan struct{})
-		go func() {
-			defer close(done)
+		why := failureOf(t, func(f *fatal) {
 			stack := localtest.New(f)
 			stack.Send(consumertest.Message("k", 1))
 			stack.Run(consumer.Config{})
-		}()
-		if <-done; !strings.Contains(f.why, want) {
-			t.Errorf("at %q: got the failure %q, want %q in it", url, f.why, want)
+		})
+		if !strings.Contains(why, want) {
+			t.Errorf("at %q: got the failure %q, want %q in it", url, why, want)
 		}
 	}
 }
@@ -133,16 +141,13 @@ func TestRunWorksOffEachRoute(t *testing.T) {
 
 func TestUnknownTypeFailsTheTestAndIsNamed(t *testing.T) {
 	t.Parallel()
-	f := &fatal{TB: t}
-	var run sync.WaitGroup // The failure ends the goroutine.
-	run.Go(func() {
+	why := failureOf(t, func(f *fatal) {
 		stack := localtest.New(f)
 		stack.Send(consumertest.MessageOfType("typo", "order-17", 1))
 		stack.Run(consumer.Config{Routes: []consumer.Route{counting("mail", new(atomic.Int32))}})
 	})
-	run.Wait()
-	if !strings.Contains(f.why, `"typo"`) {
-		t.Errorf("got the failure %q, want the type named", f.why)
+	if !strings.Contains(why, `"typo"`) {
+		t.Errorf("got the failure %q, want the type named", why)
 	}
 }
 
@@ -178,9 +183,7 @@ func TestFIFOQueueKeepsOrderAndDeliversDuplicates(t *testing.T) {
 
 func TestMoreDeadLettersThanAFIFOQueueShowsFailTheTest(t *testing.T) {
 	t.Parallel()
-	f := &fatal{TB: t}
-	var run sync.WaitGroup // The failure ends the goroutine.
-	run.Go(func() {
+	why := failureOf(t, func(f *fatal) {
 		stack := localtest.NewFIFO(f)
 		m := consumertest.Message("", "no key")
 		m.Group = "account-7"
@@ -190,7 +193,15 @@ func TestMoreDeadLettersThanAFIFOQueueShowsFailTheTest(t *testing.T) {
 		stack.Run(mailer(new(atomic.Int32)))
 		stack.DeadLetters()
 	})
-	if run.Wait(); !strings.Contains(f.why, "there are 11 dead letters") {
-		t.Errorf("got the failure %q, want one that counts the dead letters", f.why)
+	if !strings.Contains(why, "there are 11 dead letters") {
+		t.Errorf("got the failure %q, want one that counts the dead letters", why)
+	}
+}
+
+func TestFIFOMessageWithoutAGroupFailsTheTest(t *testing.T) {
+	t.Parallel()
+	why := failureOf(t, func(f *fatal) { localtest.NewFIFO(f).Send(consumertest.Message("k", 1)) })
+	if !strings.Contains(why, "needs a Group") {
+		t.Errorf("got the failure %q, want one that asks for a Group", why)
 	}
 }
