@@ -23,12 +23,17 @@ import (
 // even on a schedule.
 const maxLookupInterval = 15 * time.Minute
 
-// awaitsLookup reports whether a reconciler of the record's group can still resolve it.
+// awaitsLookup reports whether an operator can expect a reconciler of the record's group to resolve it.
 func awaitsLookup(rec store.Record, now time.Time) bool {
+	return lookupCanResolve(rec, now) && !lookupsHaveStopped(rec, now)
+}
+
+// lookupCanResolve reports whether a lookup could resolve the record, if somebody ran one.
+func lookupCanResolve(rec store.Record, now time.Time) bool {
 	// AwaitsLookup requires a provider call (a step) that was interrupted under a recovery with lookup functions.
 	// ProviderMayNotDedupe says that a worker has refused a retry, because the key had expired or the recovery had
 	// changed.
-	if !rec.AwaitsLookup() || rules.ProviderMayNotDedupe(&rec) || lookupsHaveStopped(rec, now) {
+	if !rec.AwaitsLookup() || rules.ProviderMayNotDedupe(&rec) {
 		return false
 	}
 	// KeyExpiresAt is set only if the step relies on the provider to deduplicate by idempotency key. The reconciler
@@ -80,7 +85,7 @@ func describeNextLookup(rec store.Record) string {
 	}
 	switch {
 	case rec.Reconcile.Attempts >= engine.DefaultMaxLookups:
-		return text + ", and does not run again."
+		return text + ", and does not run again unless MaxLookups is higher."
 	case rec.Recovery.ReconcileGroup == "":
 		return text + ", and runs again when a request comes after " + formatTime(rec.Reconcile.Until) + "."
 	}
@@ -120,10 +125,10 @@ const ConsequenceLookup = "the worker that gets it calls its own lookup function
 	"and runs the step again if that finds nothing"
 
 // describeRedrivePrecondition says when it is safe to send a record's message to a queue.
-// It returns "" unless a lookup function will run.
+// It returns "" unless a lookup function may run. That queue's worker may run one even if the last lookup was long ago.
 // The tools cannot tell which provider a queue's worker queries, so the operator must compare the two names.
 func describeRedrivePrecondition(rec store.Record, queue string, now time.Time) string {
-	if rec.Recovery.ReconcileGroup == "" || !awaitsLookup(rec, now) {
+	if rec.Recovery.ReconcileGroup == "" || !lookupCanResolve(rec, now) {
 		return ""
 	}
 	return fmt.Sprintf("A dead letter that waits for %s goes to “%s”. "+

@@ -239,7 +239,7 @@ func TestAdviceSaysWhenALookupRunsAgain(t *testing.T) {
 		for lookups, want := range map[int]string{
 			1:                        "has run once, and runs again at about 2000-01-01T01:00:00Z",
 			3:                        "has run 3 times, and runs again at about 2000-01-01T01:00:00Z",
-			engine.DefaultMaxLookups: "does not run again",
+			engine.DefaultMaxLookups: "does not run again unless MaxLookups is higher",
 		} {
 			rec.Reconcile.Attempts = lookups
 			p.wantAdvice(rec, want)
@@ -301,4 +301,22 @@ func TestOnlyTheRetryOfARejectedHandlerConfirmsIt(t *testing.T) {
 			t.Errorf("got %q, want a warning about the rejected handler", got)
 		}
 	})
+}
+
+// The tools only guess that lookups have stopped. The worker that gets the dead letter may still run one.
+func TestARedriveWarnsOfALookupEvenIfLookupsSeemToHaveStopped(t *testing.T) {
+	t.Parallel()
+	for name, lookups := range map[string]int{"silent": 3, "past the default limit": engine.DefaultMaxLookups} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPayout(t, "payouts")
+			p.deliver(lookupRecovery(), errDown)
+			rec := p.record()
+			rec.Reconcile.Attempts = lookups
+			rec.Reconcile.Until = time.Now().Add(-time.Hour)
+			got := triage.DescribeRedrivePrecondition(rec, "other", time.Now())
+			if want := "of “other” queries the same provider"; !strings.Contains(got, want) {
+				t.Errorf("%s: got %q, want %q", name, got, want)
+			}
+		})
+	}
 }
