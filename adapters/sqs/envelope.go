@@ -56,7 +56,8 @@ const S3 Envelope = 3
 
 // unwrap removes the envelopes for the consumer. A dead letter keeps them.
 //
-// An envelope that e does not cover stays closed. It gets a Hint: advice for the error about a missing key or payload.
+// Any nonzero e opens an SNS notification. An envelope that stays closed gets a Hint: advice for the error about a
+// missing key or payload.
 // EnvelopeField names the JSON member with the payload, if any, so that the consumer can reject the message if the
 // handler's type lacks that member.
 func (e Envelope) unwrap(m *queue.Message, body string) {

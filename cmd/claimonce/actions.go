@@ -20,7 +20,7 @@ import (
 // order again. A terminated one was stopped on purpose, and makes no such promise.
 //
 // Operators find their work on the attention list ("claimonce list --attention"). It has unknown outcomes and exhausted
-// operations, which are out of attempts, among others. A finished record expires after the workers' dedupe window.
+// operations, which are out of attempts, among others. Most finished records expire after the workers' dedupe window.
 
 const completeStepHelp = `complete-step marks the interrupted step as completed.
 Use it when the provider shows that the step took effect.

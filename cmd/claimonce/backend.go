@@ -38,7 +38,8 @@ type recordStore interface {
 }
 
 // A recordPruner deletes what the table no longer needs. Purge deletes a page of expired records, and Remove a single
-// one. Strip deletes details such as the result, but keeps the record, so that duplicates are still skipped.
+// one. Strip deletes details such as the result from a finished record that must stay because a reconciler has voided
+// some of its keys.
 type recordPruner interface {
 	Purge(ctx context.Context, p store.PurgeRequest) (store.PurgeResult, error)
 	Remove(ctx context.Context, rec store.Record, expiredBy time.Time) (done bool, err error)

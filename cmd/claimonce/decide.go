@@ -110,7 +110,7 @@ func (d *decideCmd) planSingleDecision(ctx context.Context, arg string) (triage.
 	if err != nil {
 		return triage.DecisionPlan{}, err
 	}
-	// Unlike rec.Revision, this ignores the retries of an outage, which come faster than an operator can confirm.
+	// Unlike rec.Revision, this ignores an outage's harmless retries, which come faster than an operator can confirm.
 	if !strings.HasPrefix(triage.OperatorVisibleRevision(rec), d.revisionPrefix) {
 		return triage.DecisionPlan{}, fmt.Errorf("%w; check again with claimonce inspect %s",
 			triage.ErrRecordChanged, shellQuoteID(rec.Key))

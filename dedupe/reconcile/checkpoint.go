@@ -59,7 +59,7 @@ func newCheckpoint(r *Reconciler) *sharedCheckpoint {
 	first := r.firstOperationReconciler()
 	same := fmt.Appendf(nil, "%d %d", first.cfg.ScanInterval, first.tuning.ScanSegments)
 	for _, res := range r.operationReconcilers {
-		// A process asks the provider only about claims of its own queue or service (reconcileGroup), and needs a
+		// A pass asks the provider only about claims of its own queue or service (reconcileGroup), and needs a
 		// Sender to send a record's leftover outbox messages.
 		hasLookups, sends := res.hasLookups(), res.engine.Config().Sender != nil
 		same = fmt.Appendf(same, " %q %q %t %t %d",

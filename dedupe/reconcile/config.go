@@ -30,7 +30,7 @@ type Config struct {
 	//
 	// The record then stays unknown and on the attention list, and the reconciler reports [KindGivenUp].
 	// Every lookup counts, even if a stop, a crash or a store error cuts the lookup off.
-	// The command line and the console do not know this setting, so they ask for an operator after 30 lookups.
+	// The command line and the console do not know this setting, so they assume the default.
 	MaxLookups int
 
 	// ScanInterval is how often all records are scanned. Only the scan finds an operation whose worker and message are

@@ -42,7 +42,7 @@ type Reconciler struct {
 	operationReconcilers []*operationReconciler
 }
 
-// opaqueLookupIfDueFunc lets a message that finds its outcome unknown trigger the lookup at once. The wrapper keeps
+// opaqueLookupIfDueFunc lets a message that finds its outcome unknown trigger a lookup that is due. The wrapper keeps
 // that function out of the public API.
 type opaqueLookupIfDueFunc = engine.Opaque[engine.LookupIfDueFunc]
 

@@ -137,7 +137,7 @@ func (p *tableScanPass) refreshTableSize(ctx context.Context) {
 		if estimate == nil {
 			return nil
 		}
-		// If ctx comes from a payment, it blocks repeated HTTP requests. The store's own are exempt.
+		// If ctx comes from a payment, it may block repeated HTTP requests. The store's own are exempt.
 		size, err := estimate(httpretryguard.WithoutGuard(ctx))
 		if err == nil {
 			p.size = size

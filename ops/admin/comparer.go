@@ -178,8 +178,8 @@ func stepsOf(rec *store.Record) []store.Step {
 }
 
 // keyEpochAndGenerationOf returns the counters from which all of a step's past idempotency keys can be derived. The key
-// changes when a reconciler has the provider block it (generation), at an operator's retry (keyEpoch), and after an
-// error that the provider has cached (stepEpoch).
+// changes when a reconciler has the provider block it (generation), at an operator's retry if no effect is in doubt
+// (keyEpoch), and after an error that the provider has cached (stepEpoch).
 func keyEpochAndGenerationOf(rec *store.Record, step store.Step) keyEpochAndGeneration {
 	return keyEpochAndGeneration{
 		generation: rec.Downstream.VoidGeneration, keyEpoch: rec.Downstream.KeyEpoch, stepEpoch: step.Epoch,

@@ -139,7 +139,7 @@ func (s *Scenario) handlerKind() store.HandlerKind {
 	switch {
 	case s.isJob():
 		return store.HandlerPlain
-	case !s.Payout && !s.OneStep: // Payout and OneStep start their own steps. A Call's claim records its step.
+	case !s.Payout && !s.OneStep: // Payout and OneStep are the general handlers, so this is a consumer.Call.
 		return store.HandlerCall
 	case atLeastOnce, s.Mode == store.NoRerun:
 		return store.HandlerPlain

@@ -6,8 +6,9 @@ package modelcheck
 // the key.
 //
 // returnFromHandler takes the handler's error, and then what the worker reports about the step. A decline, as of a
-// card, is final: the error is fail. After any other rejection, the error is notCommitted and the step is notStarted or
-// asks for a newKey: the request had no effect, and may be retried. A plainError leaves the effect open.
+// card, is final: the error is fail, unless a payout goes on to compensate. After any other rejection, the error is
+// notCommitted (lastNotCommitted if the handler gives up), and the step is notStarted or asks for a newKey: the request
+// had no effect, and may be retried. A plainError leaves the effect open.
 
 // A providerModel counts the effects of each step.
 type providerModel [stepCount]providerStepState

@@ -137,7 +137,8 @@ func (r abstractRecord) normalized() abstractRecord {
 		r.abstractSteps = abstractSteps{} // A completed record keeps its steps only for display.
 	}
 	if r.isTerminal() || r.state == store.StateRetryable && r.firstAttempt == unset {
-		// The operation has ended, or a reconciler or an operator has allowed a retry, which clears firstAttempt.
+		// The operation has ended, or a reconciler or an operator has allowed a retry, which clears firstAttempt. A
+		// withdrawn first claim leaves it unset too.
 		// Only a worker's late report can still make the outcome unknown. The wait before a lookup then starts at that
 		// report, or at the end of a lease that is not over yet. So earlier times don't matter.
 		r.ownerWrote = unset

@@ -48,7 +48,7 @@ type workerState struct {
 	// The step that it has reached, and how that has ended. Its writes report both.
 	workerStepReport
 	key         downstreamKeyID // the idempotency key that it sends to the provider
-	mayDecline  bool            // no earlier request of this step may have paid, so the provider's no is final
+	mayDecline  bool            // payouts only: no earlier request can have paid, so a decline is final
 	stepStarted bool            // its claim has recorded the step, and its handler has not come to that step yet
 
 	late           bool // the provider may still execute a request

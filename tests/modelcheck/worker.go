@@ -339,7 +339,8 @@ func (m *model) deliverLateCalls(s *worldState, i int) {
 	}
 	if w.late { // A provider request has timed out for the worker, but is still on its way.
 		n := *s
-		// It pays, unless a reconciler has meanwhile had the provider block (void) its key.
+		// It pays, unless a reconciler has meanwhile had the provider block (void) its key, or the provider recognizes
+		// the key as a repeat.
 		n.bank[w.lateStep].executeUnlessVoid(m.Provider, w.lateKey)
 		l := &n.workers[i]
 		l.late = false

@@ -196,8 +196,8 @@ func (w *Worker) untrackDeliveryLocked(d *Delivery, panicErr error) time.Time {
 	w.inFlight[last] = nil
 	w.inFlight = w.inFlight[:last]
 	w.scheduler.Remove(&d.entry)
-	// Outages are tracked by Scope, a set of messages that fail together. If this was the last of them, no retry could
-	// show that their outage is over, so end it now.
+	// Outages are tracked by Scope, a set of messages that fail together. If this was the last of them, and none is
+	// expected back, no retry could show that their outage is over, so end it now.
 	w.endEmptyOutagesLocked(d.Scope)
 	if d.settlement.err != nil {
 		w.operationFailuresLocked(d).settleFailures++

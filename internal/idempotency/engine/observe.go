@@ -152,7 +152,7 @@ func (eng *Engine) callObserver(ctx context.Context, o Transition) {
 		return
 	}
 	shared := o // Only this copy moves to the heap, so an engine without Observe allocates nothing.
-	// Inside a payment, ctx blocks repeated HTTP requests. That must not apply to the callback's requests.
+	// Inside a payment, ctx may block repeated HTTP requests. That must not apply to the callback's requests.
 	observed := keyredact.WithRawKeys(httpretryguard.WithoutGuard(ctx), eng.cfg.LogRawKeys)
 	if err := safecall.RunInGoroutine(func() { eng.cfg.Observe(observed, shared) }); err != nil {
 		eng.loggerForKey(o.Key).ErrorContext(ctx, "the Observe callback failed", "event", o.Event,

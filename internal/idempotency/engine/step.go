@@ -99,7 +99,7 @@ func (op *Operation) InStep() bool { return op.activeSteps.Load() > 0 }
 
 // startStep saves the outcomes of earlier steps, records this one, and returns its key.
 // seen names the steps whose outcomes this attempt has got, so that the rules can reject a retry that bypasses one. A
-// first step needs no write if a crash only leads to a safe rerun, as for a Call under SameKey.
+// first step may need no write under AtLeastOnce, or for a Call under SameKey: see rules.skipsFirstStepWrite.
 func (op *Operation) startStep(ctx context.Context, step string, seen []string) (key string, err error) {
 	if ctx.Err() != nil { // The write below may be skipped, and then nothing else would notice.
 		return "", context.Cause(ctx)

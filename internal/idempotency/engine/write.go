@@ -147,7 +147,7 @@ func (eng *Engine) casWithRetry(
 
 // casOnce calls the store once. It returns a record only with a conflict.
 func casOnce(ctx context.Context, to CompareAndSwapper, w *writeResult) (*store.Record, error) {
-	// Inside a payment, ctx blocks repeated HTTP requests. That must not apply to the store's own requests.
+	// Inside a payment, ctx may block repeated HTTP requests. That must not apply to the store's own requests.
 	current, err := to.CompareAndSwap(httpretryguard.WithoutGuard(ctx), w.Next.Key, w.Precondition, *w.Next)
 	if !errors.Is(err, store.ErrConflict) {
 		return nil, err

@@ -37,7 +37,7 @@ type Claim struct {
 	Transactional    bool
 	HandlerKind      store.HandlerKind // whether all effects are in steps, which a deploy may change between attempts
 	IsJob            bool              // the handler is a consumer.Job, which cannot have steps
-	ReconcileGroup   string            // the caller's queue, topic or service; others' reconcilers skip the record
+	ReconcileGroup   string            // the caller's queue, topic or service, whose lookups fit the record
 	Trace            string            // see [store.Lease].Trace
 	MessageID        string            // the broker's id; tells a redrive from the message that used up the attempts
 	Labels           map[string]string // nil keeps those of an earlier claim
