@@ -12,7 +12,8 @@ import (
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
@@ -184,11 +185,11 @@ func (j *deliveryJob) sendOutboxAfterShutdown(s worker.HandlerStopSignals, r *en
 	if r.Err != nil || j.route.cfg.Dedupe.Sender == nil { // With r.Err, the outcome may not be recorded.
 		return
 	}
-	ctx, cancel := retry.DetachWithTimeout(s.Context, sendTimeout)
+	ctx, cancel := ctxdeadline.DetachWithTimeout(s.Context, sendTimeout)
 	defer cancel()
-	backoff := retry.Backoff{Base: 200 * time.Millisecond, Max: 5 * time.Second}
+	delays := backoff.Exponential{Base: 200 * time.Millisecond, Max: 5 * time.Second}
 	_, err := j.route.engine.SendOutbox(ctx, r.Record, false)
-	for err != nil && retry.Sleep(ctx, backoff.Next()) {
+	for err != nil && backoff.Sleep(ctx, delays.Next()) {
 		_, err = j.route.engine.SendOutbox(ctx, r.Record, true) // one by one, to learn which fail
 	}
 	if err != nil {

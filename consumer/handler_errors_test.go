@@ -232,7 +232,7 @@ func TestRequestThatTheWorkerCutsShortStaysInDoubt(t *testing.T) {
 					return "", dedupe.GiveUp(mark(cutRequest(ctx)), nil)
 				})
 				work()
-				if rec := h.Store.PeekRecord(keyOf("k")); !rec.MayHaveEffect() {
+				if rec := h.Store.PeekRecord(keyOf("k")); !rec.MayHaveUnrecordedEffect() {
 					t.Errorf("got %s (%s), want an unknown outcome", rec.State, rec.Reason)
 				}
 			})
@@ -248,7 +248,7 @@ func TestHandlerCanVouchThatItStoppedBeforeItsRequest(t *testing.T) {
 			return dedupe.Unavailable(dedupe.NotCommitted(context.Cause(ctx)))
 		})
 		work()
-		if rec := h.Store.PeekRecord(keyOf("k")); rec.State != store.StateRetryable || rec.MayHaveEffect() {
+		if rec := h.Store.PeekRecord(keyOf("k")); rec.State != store.StateRetryable || rec.MayHaveUnrecordedEffect() {
 			t.Errorf("got %s (%s), want it retryable without an unknown outcome", rec.State, rec.Reason)
 		}
 	})

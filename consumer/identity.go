@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/idempotency/keyenc"
-	"github.com/claimonce/claimonce/internal/stdext/jsonvalue"
+	"github.com/claimonce/claimonce/internal/idempotency/keyescape"
+	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
 	"github.com/claimonce/claimonce/internal/stdext/timeparse"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -63,7 +63,7 @@ func (r *route) readKeyAndCreationTime(m *queue.Message) (id messageIdentity, in
 // It doesn't if KeyCharacters is set: a KeyFunc may respell those characters, and known keys would then run again.
 func (r *route) validateKey(key dedupe.Key) error {
 	if r.cfg.Key.derive != nil { // The key comes from KeyField or KeyFunc, which have percent-encoded it.
-		return key.Validate(keyenc.ExtraCharacters)
+		return key.Validate(keyescape.ExtraCharacters)
 	}
 	err := r.engine.ValidateKey(key)
 	if err == nil || r.cfg.Dedupe.KeyCharacters != "" || r.cfg.Key.useMessageID {
@@ -148,10 +148,10 @@ func checkTenantName(name string) error {
 // TenantField reads the tenant from a JSON body, as [KeyField] reads a key, and dead-letters messages without it.
 // Unusual characters become %XX. A tenant above 128 bytes is cut, and ends in ~ and a digest.
 func TenantField(pointer string) TenantSource {
-	field, err := jsonvalue.NewFieldPointer(pointer)
+	field, err := jsondecode.NewFieldPointer(pointer)
 	return TenantSource{configErr: err, derive: func(m *queue.Message) (string, error) {
 		name, err := field.ReadStringOrInteger(m.Body)
-		if errors.Is(err, jsonvalue.ErrFieldMissing) {
+		if errors.Is(err, jsondecode.ErrFieldMissing) {
 			return "", noTenantError(appendSourceHint(m, err.Error()+", which names its tenant"))
 		}
 		return name, classifyJSONFieldError(m, err)
@@ -187,7 +187,7 @@ func (t TenantSource) read(m *queue.Message) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		return keyenc.EncodeTenant(name), nil
+		return keyescape.EncodeTenant(name), nil
 	}
 	tenant, _, err := readAttribute(m, cmp.Or(t.attribute, queue.DefaultTenantAttribute))
 	switch {
@@ -239,7 +239,7 @@ func CreatedAtAttribute(name string) CreatedAtSource {
 // The field holds an RFC 3339 time, or a number of seconds, milliseconds, microseconds or nanoseconds since 1970.
 // The number's size tells its unit. It may have a fraction, or stand in a string.
 func CreatedAtField(pointer string) CreatedAtSource {
-	field, err := jsonvalue.NewFieldPointer(pointer)
+	field, err := jsondecode.NewFieldPointer(pointer)
 	place := "the field " + pointer
 	return CreatedAtSource{configErr: err, description: place, read: func(m *queue.Message) (time.Time, error) {
 		text, err := field.ReadAnyNumber(m.Body)

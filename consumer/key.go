@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/idempotency/keyenc"
-	"github.com/claimonce/claimonce/internal/stdext/jsonvalue"
+	"github.com/claimonce/claimonce/internal/idempotency/keyescape"
+	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -45,7 +45,7 @@ func KeyAttribute(name string, older ...string) KeySource {
 // Any id works, and different ids never share a key. Letters, digits and . : _ - / @ + = stay as they are, and other
 // bytes become %XX. Fields are joined by commas. A key above 255 characters is cut, and ends in ~ and a digest.
 func KeyField(pointers ...string) KeySource {
-	read, err := keyenc.FromJSONFields(pointers)
+	read, err := keyescape.FromJSONFields(pointers)
 	if err != nil {
 		return KeySource{configErr: fmt.Errorf("KeyField: %w", err)}
 	}
@@ -77,7 +77,7 @@ func KeyFunc(f func(m *queue.Message) (key string, ignore bool, err error)) KeyS
 		if err != nil || ignore {
 			return "", err == nil, err
 		}
-		return keyenc.EncodeKey(id), false, nil
+		return keyescape.EncodeKey(id), false, nil
 	}}
 }
 
@@ -128,14 +128,14 @@ func cloneMessage(m *queue.Message) *queue.Message {
 	return &own
 }
 
-// classifyJSONFieldError gives an error of [jsonvalue.FieldPointer.ReadStringOrInteger] its meaning.
+// classifyJSONFieldError gives an error of [jsondecode.FieldPointer.ReadStringOrInteger] its meaning.
 func classifyJSONFieldError(m *queue.Message, err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, jsonvalue.ErrInvalidJSON):
+	case errors.Is(err, jsondecode.ErrInvalidJSON):
 		return asInvalidMessageError(deadletter.MalformedBody, err)
-	case errors.Is(err, jsonvalue.ErrFieldMissing):
+	case errors.Is(err, jsondecode.ErrFieldMissing):
 		return fmt.Errorf("%w: %s", dedupe.ErrMissingKey, appendSourceHint(m, err.Error()))
 	}
 	return fmt.Errorf("%w: %w", dedupe.ErrMalformedKey, err)

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -39,7 +39,7 @@ func (c *Consumer) startLogging(ctx context.Context) {
 	}
 	c.log.InfoContext(ctx, "receiving", attrs...)
 	c.worker.Go(func(stop context.Context) {
-		for retry.Sleep(stop, time.Minute) {
+		for backoff.Sleep(stop, time.Minute) {
 			c.logSummary(stop)
 		}
 	})

@@ -84,7 +84,7 @@ func TestCaughtDeclinesAreInTheLog(t *testing.T) {
 			h.Config.Dedupe.RedactErrors = hide
 			h.Queue.Send(message("a", `{}`), message("b", `{}`))
 			handle := func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-				value, err := dedupetest.HandlerIgnoringDecline(ctx, op)
+				value, err := dedupetest.HandlerSucceedingDespiteDecline(ctx, op)
 				if op.Attempt() == 1 { // The second attempt replays the decline.
 					return "", dedupe.NotCommitted(errPlain)
 				}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/internal/worker"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/idempotency/keyenc"
+	"github.com/claimonce/claimonce/internal/idempotency/keyescape"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -50,7 +50,7 @@ func newRouter(cfg Config, routes []*route) (r router, p configcheck.Problems) {
 		for _, name := range types {
 			encoded := name
 			if r.key.derive != nil { // KeyField and KeyFunc percent-encode what they read, so match that spelling.
-				encoded = keyenc.EncodeKey(name)
+				encoded = keyescape.EncodeKey(name)
 			}
 			taken := r.byType[encoded] != nil && r.byType[encoded].cfg.Operation != route.Operation
 			p.AddIf(taken, "two routes have the type %q, but a message can ask for only one operation", name)

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/idempotency/keyenc"
+	"github.com/claimonce/claimonce/internal/idempotency/keyescape"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -105,12 +105,12 @@ func StatusOf[R any](ctx context.Context, client *Client, key Key) (Status[R], e
 // would otherwise be "not seen" for an operation that may have paid.
 func checkKeyEncoding(ctx context.Context, client *Client, key Key) error {
 	// A worker that takes its keys from bodies allows more characters, without any setting.
-	if err := client.ValidateKey(key); err == nil || !keyenc.MayBeEncoded(key) {
+	if err := client.ValidateKey(key); err == nil || !keyescape.MayBeEncoded(key) {
 		return err
 	}
 	// "a,b" is that worker's spelling of two fields. But the caller may have passed one field as the body has it.
 	respelled := key
-	respelled.ID = keyenc.EncodeKey(key.ID)
+	respelled.ID = keyescape.EncodeKey(key.ID)
 	if respelled == key {
 		return nil
 	}

@@ -55,7 +55,7 @@ func TestStatusShowsDeclines(t *testing.T) {
 	t.Parallel()
 	want := map[string]string{"pay": dedupetest.DeclineReason}
 	forEachHarness(t, func(t *testing.T, w *harness) {
-		w.finish(dedupetest.HandlerIgnoringDecline)
+		w.finish(dedupetest.HandlerSucceedingDespiteDecline)
 		if got := w.wantStatus(dedupe.PhaseDeclined, nil); got.Value != "unpaid" || !maps.Equal(got.Declines, want) {
 			t.Errorf("got %+v, want the value and the declines %v", got, want)
 		}
@@ -63,7 +63,7 @@ func TestStatusShowsDeclines(t *testing.T) {
 	forEachHarness(t, func(t *testing.T, w *harness) {
 		w.finish(func(ctx context.Context, op *dedupe.Operation) (string, error) {
 			_, _ = w.step(ctx, op, "reserve")
-			return dedupetest.HandlerIgnoringDecline(ctx, op)
+			return dedupetest.HandlerSucceedingDespiteDecline(ctx, op)
 		})
 		got := w.wantStatus(dedupe.PhaseCompleted, map[string]string{"reserve": "id-reserve"})
 		if !maps.Equal(got.Declines, want) {
@@ -77,7 +77,7 @@ func TestStatusHasNoDeclineReasonIfTheResultMustNotBeStored(t *testing.T) {
 	forEachHarness(t, func(t *testing.T, w *harness) {
 		_, _ = dedupe.Do(t.Context(), w.client, key, hundred, w.recovery,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-				_, err := dedupetest.HandlerIgnoringDecline(ctx, op)
+				_, err := dedupetest.HandlerSucceedingDespiteDecline(ctx, op)
 				return dedupe.Result{Replay: store.ReplayNever}, err
 			})
 		if got := w.wantStatus(dedupe.PhaseDeclined, nil).Declines; !maps.Equal(got, map[string]string{"pay": ""}) {

@@ -75,7 +75,7 @@ func TestStepInDoubtEndsTheAttempt(t *testing.T) {
 						t.Errorf("got %+v, %v; want an error and a retry", reply, err)
 					}
 					w.wantRequests("pay")
-					if rec := w.record(); rec.State == store.StateRetryable && !rec.MayHaveEffect() {
+					if rec := w.record(); rec.State == store.StateRetryable && !rec.MayHaveUnrecordedEffect() {
 						t.Error("the record says that nothing happened")
 					}
 					if got := w.finish(handler(w)).Value; got != "id-pay" {

@@ -24,15 +24,16 @@ func TestEveryFieldHasAStoredName(t *testing.T) {
 func TestUnknownDoubtNeverReadsAsSafe(t *testing.T) {
 	t.Parallel()
 	for doubt, want := range map[store.Doubt]error{
-		store.DoubtOpen: nil, store.DoubtResolved: nil,
+		store.DoubtOpen: nil, store.DoubtResolvedForRetry: nil,
 		"none": store.ErrCorrupt, "false": store.ErrCorrupt, "Resolved": store.ErrCorrupt,
 	} {
 		rec := store.Record{State: store.StateRetryable, Revision: "r", Fingerprint: "f", Doubt: doubt}
 		if err := rec.Validate(); !errors.Is(err, want) || err != nil && !strings.Contains(err.Error(), "doubt") {
 			t.Errorf("%q: got the error %v, want %v", doubt, err, want)
 		}
-		if !rec.MayHaveEffect() || !rec.InDoubt() {
-			t.Errorf("%q: got MayHaveEffect %t and InDoubt %t, want both", doubt, rec.MayHaveEffect(), rec.InDoubt())
+		if !rec.MayHaveUnrecordedEffect() || !rec.InDoubt() {
+			t.Errorf("%q: got MayHaveUnrecordedEffect %t and InDoubt %t, want both",
+				doubt, rec.MayHaveUnrecordedEffect(), rec.InDoubt())
 		}
 	}
 }

@@ -48,10 +48,10 @@ type Doubt string
 const (
 	DoubtNone Doubt = ""
 	DoubtOpen Doubt = "open" // nobody has looked it up since the last attempt
-	// DoubtResolved means that a reconciler or an operator found no effect, and allowed a retry. The retry keeps its
-	// idempotency keys for the provider, because a request may still be in flight. The next attempt sets DoubtOpen
-	// again.
-	DoubtResolved Doubt = "resolved"
+	// DoubtResolvedForRetry means that a reconciler or an operator found no effect, and allowed a retry. The retry
+	// keeps its idempotency keys for the provider, because a request may still be in flight. The next attempt sets
+	// DoubtOpen again.
+	DoubtResolvedForRetry Doubt = "resolved"
 )
 
 // A ReasonCode names a cause of the record's state that rules or tools depend on. Most records have none.

@@ -271,7 +271,7 @@ func (pr *protectedRequest) respondUnresolved(r engine.RunResult) *problemRespon
 	switch {
 	case r.State == store.StateUnknown:
 		return outcomePendingProblem(r.RetryAfter)
-	case engine.IsMarkedRetryable(r.HandlerErr) && !r.Record.MayHaveEffect() && !r.Record.Partial():
+	case engine.IsMarkedRetryable(r.HandlerErr) && !r.Record.MayHaveUnrecordedEffect() && !r.Record.Partial():
 		return retryableProblem(http.StatusServiceUnavailable, "not_committed", "The operation has had no effect.",
 			r.RetryAfter)
 	}
@@ -285,7 +285,8 @@ func (pr *protectedRequest) forwardErrorResponse(status int, r engine.RunResult)
 	switch {
 	case serverError && r.Record.Partial(): // Its text may say that nothing happened, as not_committed does.
 		return handlerFailedProblem(0)
-	case r.Record.Partial(), !serverError && r.State == store.StateUnknown, final4xx && r.Record.MayHaveEffect():
+	case r.Record.Partial(), !serverError && r.State == store.StateUnknown,
+		final4xx && r.Record.MayHaveUnrecordedEffect():
 		return outcomePendingProblem(0) // The status would tell the client that nothing happened.
 	}
 	header := pr.response.headerSnapshot

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/httpoutcome"
 	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
-	"github.com/claimonce/claimonce/internal/stdext/jsonvalue"
+	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -192,7 +192,7 @@ func JSON[T, R any](
 		panic(fmt.Errorf("idemhttp: the status of %q is %d; use a 2xx status", operation, status))
 	}
 	rt := e.newRoute(operation, recovery, status)
-	decode := jsonvalue.BodyDecodeFunc[T]()
+	decode := jsondecode.BodyDecodeFunc[T]()
 	labelsOf := engine.LabelsMethodOf[T]()
 	rt.prepare = func(ctx context.Context, x *protectedRequest, body []byte) (engine.ClaimRequest, engine.Handler,
 		error,

@@ -13,10 +13,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/httpoutcome"
-	"github.com/claimonce/claimonce/internal/idempotency/keyenc"
+	"github.com/claimonce/claimonce/internal/idempotency/keyescape"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
-	"github.com/claimonce/claimonce/internal/stdext/jsonvalue"
+	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
 )
 
 // WebhookConfig makes a middleware take requests from a sender that knows nothing of Idempotency-Key.
@@ -62,7 +62,7 @@ type KeySource struct {
 // KeyField reads the id from a JSON body. A pointer (RFC 6901), such as "/id", names a string or an integer.
 // Several fields together make one key.
 func KeyField(pointers ...string) KeySource {
-	read, err := keyenc.FromJSONFields(pointers)
+	read, err := keyescape.FromJSONFields(pointers)
 	return KeySource{configErr: err, read: func(_ *http.Request, body []byte) (string, error) { return read(body) }}
 }
 
@@ -80,7 +80,7 @@ func KeyFunc(f func(r *http.Request, body []byte) (string, error)) KeySource {
 		case strings.TrimSpace(id) == "":
 			return "", nil
 		}
-		return keyenc.EncodeKey(id), nil
+		return keyescape.EncodeKey(id), nil
 	}}
 }
 
@@ -113,11 +113,11 @@ func (pr *protectedRequest) readVerifiedWebhook(ctx context.Context) ([]byte, *p
 		return nil, p
 	}
 	pr.key.ID, err = pr.cfg.Webhook.Key.read(pr.rewindBody(body), body)
-	if errors.Is(err, jsonvalue.ErrFieldMissing) || err == nil && pr.key.ID == "" {
+	if errors.Is(err, jsondecode.ErrFieldMissing) || err == nil && pr.key.ID == "" {
 		return nil, keyMissingProblem("The event has no id.")
 	}
 	if err == nil {
-		err = pr.key.Validate(keyenc.ExtraCharacters)
+		err = pr.key.Validate(keyescape.ExtraCharacters)
 	}
 	if err != nil {
 		return nil, keyMalformedProblem(err.Error())

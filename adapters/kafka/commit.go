@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/internal/broker/offsets"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
 // Records finish out of order, but Kafka stores one offset per partition. So the source commits the offset of the first
@@ -59,7 +59,7 @@ func (s *Source) commit(ctx context.Context, parts []*assignedPartition, last bo
 		if !last || try == finalCommitRetries {
 			return
 		}
-		if all = s.pendingCommits(parts, last); len(all) == 0 || !retry.Sleep(ctx, finalCommitBackoff) {
+		if all = s.pendingCommits(parts, last); len(all) == 0 || !backoff.Sleep(ctx, finalCommitBackoff) {
 			return
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
-	"github.com/claimonce/claimonce/internal/stdext/lazylog"
+	"github.com/claimonce/claimonce/internal/stdext/inheritedlog"
 )
 
 // Order says which records of a partition wait for each other.
@@ -92,7 +92,7 @@ func (c Config) withDefaults() Config {
 		c.MaxBytes = defaultMaxBytes
 	}
 	if c.Logger == nil {
-		c.Logger = lazylog.New()
+		c.Logger = inheritedlog.New()
 	}
 	c.Brokers = slices.Clone(c.Brokers)
 	c.Options = slices.Clone(c.Options)

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -37,7 +37,7 @@ const (
 // A new topic takes a moment to reach every broker.
 func retryOnUnknownTopic(ctx context.Context, ask func() error) {
 	for end := time.Now().Add(topicWaitTimeout); errors.Is(ask(), kerr.UnknownTopicOrPartition); {
-		if !time.Now().Before(end) || !retry.Sleep(ctx, topicRetryInterval) {
+		if !time.Now().Before(end) || !backoff.Sleep(ctx, topicRetryInterval) {
 			return
 		}
 	}

@@ -54,7 +54,7 @@ const diagnoseTimeout = 5 * time.Second
 func (p *syncProducer) produce(ctx context.Context, r *kgo.Record) error {
 	inTime, cancel := context.WithTimeout(ctx, produceTimeout-diagnoseTimeout)
 	defer cancel()
-	err := p.produceUnbatched(inTime, r)
+	err := p.retryRejectedRecordAlone(inTime, r)
 	if inTime.Err() == nil || ctx.Err() != nil || err == nil {
 		return err
 	}
@@ -67,9 +67,9 @@ func (p *syncProducer) produce(ctx context.Context, r *kgo.Record) error {
 	return err
 }
 
-// produceUnbatched sends a rejected record alone, to learn whether it was at fault.
+// retryRejectedRecordAlone sends a rejected record alone, to learn whether it was at fault.
 // When one record fails, the client fails all that wait for the same partition.
-func (p *syncProducer) produceUnbatched(ctx context.Context, r *kgo.Record) error {
+func (p *syncProducer) retryRejectedRecordAlone(ctx context.Context, r *kgo.Record) error {
 	err := produceWithRetry(ctx, p.client, r)
 	if ctx.Err() != nil || !isRecordError(err) {
 		return err

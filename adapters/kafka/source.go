@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/claimonce/claimonce/internal/stdext/lazylog"
+	"github.com/claimonce/claimonce/internal/stdext/inheritedlog"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -105,7 +105,7 @@ func Topic(name string, cfg Config) *Source {
 		Name:           "the topic " + name + " in the group " + cfg.Group,
 		PendingTimeout: s.unknownOutcomeTimeout(), Check: s.Check, MaxRedeliveryAge: s.maxRedeliveryAge,
 		LastPoll: s.lastPollTime,
-		FatalErr: s.fatalErr, InheritLogger: lazylog.SetTargetFunc(cfg.Logger),
+		FatalErr: s.fatalErr, InheritLogger: inheritedlog.SetTargetFunc(cfg.Logger),
 	}
 	err := cfg.validate(topics)
 	if err == nil {

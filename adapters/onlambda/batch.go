@@ -15,7 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -172,8 +172,8 @@ var errSQSTimeout = errors.New("SQS did not respond: " + vpcAdvice)
 // That leaves time to ack or nack once the outcome is stored.
 // A call that waits for its turn ends then too.
 func (s invocationDeadlineSource) callWithDeadline(ctx context.Context, f func(context.Context) error) error {
-	end := retry.HardDeadline(ctx).Add(settleTimeout)
-	ctx, cancel := context.WithDeadline(retry.WithHardDeadline(ctx, end), end)
+	end := ctxdeadline.HardDeadline(ctx).Add(settleTimeout)
+	ctx, cancel := context.WithDeadline(ctxdeadline.WithHardDeadline(ctx, end), end)
 	defer cancel()
 	var err error
 	select {

@@ -23,16 +23,16 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
-	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
+	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 func TestMain(m *testing.M) {
-	basetest.ReduceGC()
+	testenv.ReduceGC()
 	m.Run()
 }
 
@@ -148,7 +148,7 @@ func (h *harness) payments() []string { return h.bank.PaidReferences() }
 
 func takes(d time.Duration) func(context.Context, string) error {
 	return func(ctx context.Context, _ string) error {
-		retry.Sleep(ctx, d)
+		backoff.Sleep(ctx, d)
 		return ctx.Err()
 	}
 }

@@ -150,7 +150,7 @@ func TestACaughtDeclineIsNoSuccess(t *testing.T) {
 		h.change = func(c *consumer.Config) {
 			c.Recovery = dedupe.AtMostOnce()
 			c.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ struct{}) (string, error) {
-				return dedupetest.HandlerIgnoringDecline(ctx, op)
+				return dedupetest.HandlerSucceedingDespiteDecline(ctx, op)
 			})
 		}
 		f := h.process()

@@ -17,7 +17,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
-	"github.com/claimonce/claimonce/internal/stdext/jsonvalue"
+	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
@@ -241,7 +241,7 @@ func hasDeadLetterAttributes(attributes map[string]types.MessageAttributeValue) 
 
 // unpack reverses packAttributes. A reason or an identity that was read before stays, and the earliest time counts.
 func (a *parsedDeadLetterAttributes) unpack(text string) error {
-	members, err := jsonvalue.ParseObject(text)
+	members, err := jsondecode.ParseObject(text)
 	if err != nil {
 		return err
 	}
@@ -276,7 +276,7 @@ func (a *parsedDeadLetterAttributes) unpack(text string) error {
 
 // restorePacked restores the message's own attribute that was packed.
 func (a *parsedDeadLetterAttributes) restorePacked(raw json.RawMessage) error {
-	list, err := jsonvalue.ParseObject(string(raw))
+	list, err := jsondecode.ParseObject(string(raw))
 	if err != nil || len(list) != 1 {
 		return errors.New("its " + packedAttributesField + " are not one attribute")
 	}
@@ -298,7 +298,7 @@ func (a *parsedDeadLetterAttributes) restorePacked(raw json.RawMessage) error {
 
 // parseAttributeJSON reads an attribute's value in the format of SNS.
 func parseAttributeJSON(raw json.RawMessage) (v types.MessageAttributeValue, err error) {
-	fields, err := jsonvalue.ParseObject(string(raw))
+	fields, err := jsondecode.ParseObject(string(raw))
 	if err != nil {
 		return v, err
 	}

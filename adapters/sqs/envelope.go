@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/jsonvalue"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -71,7 +71,7 @@ func (e Envelope) unwrap(m *queue.Message, body string) {
 // backdateSentAt makes sent the message's time of sending if it is earlier. clock says where it comes from. The age
 // matters, because a message may be so old that the store has forgotten its idempotency key.
 func backdateSentAt(m *queue.Message, sent time.Time, clock string) {
-	if !retry.Earliest(m.SentAt, sent).Equal(m.SentAt) {
+	if !ctxdeadline.Earliest(m.SentAt, sent).Equal(m.SentAt) {
 		m.SentAt = sent
 		m.SentAtSource = clock
 	}
@@ -95,7 +95,7 @@ func (e Envelope) unwrapSNS(m *queue.Message, body string) string {
 	if !mayBeSNS(body) {
 		return body
 	}
-	object, err := jsonvalue.ParseObject(body)
+	object, err := jsondecode.ParseObject(body)
 	kind := snsKind(object)
 	switch {
 	case kind == kindSubscription:
@@ -130,7 +130,7 @@ const (
 
 // snsKind returns the kind of an SNS message, or "".
 // Every value of a repeated member counts, so a body that could be read as a notification never runs as something else.
-func snsKind(o jsonvalue.OrderedObject) string {
+func snsKind(o jsondecode.OrderedObject) string {
 	if !o.HasStringValue("TopicArn", "") || !o.HasStringValue("MessageId", "") {
 		return ""
 	}
@@ -148,7 +148,7 @@ type snsNotification struct {
 	sentAt     time.Time // zero if absent
 }
 
-func parseSNSNotification(o jsonvalue.OrderedObject) (n snsNotification, err error) {
+func parseSNSNotification(o jsondecode.OrderedObject) (n snsNotification, err error) {
 	for _, name := range []string{"Type", "TopicArn", "MessageId"} {
 		if _, err := o.GetString(name); err != nil {
 			return n, err
@@ -174,12 +174,12 @@ func parseSNSNotification(o jsonvalue.OrderedObject) (n snsNotification, err err
 	return n, err
 }
 
-func parseSNSAttributes(o jsonvalue.OrderedObject) ([]queue.Attribute, error) {
+func parseSNSAttributes(o jsondecode.OrderedObject) ([]queue.Attribute, error) {
 	raw, err := o.GetUnique("MessageAttributes")
 	if err != nil {
 		return nil, err
 	}
-	list, err := jsonvalue.ParseObject(string(raw))
+	list, err := jsondecode.ParseObject(string(raw))
 	if err != nil {
 		return nil, fmt.Errorf("its MessageAttributes: %w", err)
 	}
@@ -199,7 +199,7 @@ func parseSNSAttributes(o jsonvalue.OrderedObject) ([]queue.Attribute, error) {
 }
 
 // parseSNSAttribute decodes one SNS attribute. A String.Array stays JSON text.
-func parseSNSAttribute(m jsonvalue.ObjectMember, twice bool) (a queue.Attribute, err error) {
+func parseSNSAttribute(m jsondecode.ObjectMember, twice bool) (a queue.Attribute, err error) {
 	if twice {
 		return a, errors.New("its name stands twice")
 	}
@@ -215,7 +215,7 @@ func (e Envelope) unwrapEventBridge(m *queue.Message, body string) {
 	if !strings.Contains(body, `"detail-type"`) {
 		return
 	}
-	event, err := jsonvalue.ParseObject(body)
+	event, err := jsondecode.ParseObject(body)
 	switch {
 	case !event.Has("detail-type") || !event.Has("source") || !event.Has("id"):
 		return
@@ -231,7 +231,7 @@ func (e Envelope) unwrapEventBridge(m *queue.Message, body string) {
 	}
 }
 
-func extractEventDetail(m *queue.Message, event jsonvalue.OrderedObject) error {
+func extractEventDetail(m *queue.Message, event jsondecode.OrderedObject) error {
 	detail, err := event.GetUnique("detail")
 	if err != nil {
 		return err
@@ -266,7 +266,7 @@ func extractEventDetail(m *queue.Message, event jsonvalue.OrderedObject) error {
 // unquoteEventDetail returns the object inside a detail that is a string.
 // EventBridge Scheduler sends its detail as "{}".
 // Any other detail stays as it is.
-func unquoteEventDetail(event jsonvalue.OrderedObject, detail []byte) []byte {
+func unquoteEventDetail(event jsondecode.OrderedObject, detail []byte) []byte {
 	if !bytes.HasPrefix(detail, []byte(`"`)) {
 		return detail
 	}
@@ -360,7 +360,7 @@ func isS3TestEvent(body string) bool {
 	if !strings.Contains(body, `"s3:TestEvent"`) {
 		return false
 	}
-	o, err := jsonvalue.ParseObject(body)
+	o, err := jsondecode.ParseObject(body)
 	return err == nil && o.HasStringValue("Service", "Amazon S3") && o.HasStringValue("Event", "s3:TestEvent") &&
 		!o.Has("Records")
 }

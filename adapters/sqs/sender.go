@@ -12,8 +12,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
-	"github.com/claimonce/claimonce/internal/aws/sqsclient"
-	"github.com/claimonce/claimonce/internal/stdext/lazylog"
+	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
+	"github.com/claimonce/claimonce/internal/stdext/inheritedlog"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -111,7 +111,7 @@ type Sender struct {
 
 // NewSender returns a sender. It makes no call. A consumer calls [Sender.CheckAtStartup] at its start.
 func NewSender(cfg SenderConfig) *Sender {
-	s := &Sender{log: lazylog.New()}
+	s := &Sender{log: inheritedlog.New()}
 	if cfg.Client == nil {
 		s.connectOnce = awsclient.NewLazyConnector(s.connect)
 		return s
@@ -130,12 +130,12 @@ func (s *Sender) connect(ctx context.Context) error {
 }
 
 func (s *Sender) setClient(client *sqs.Client) {
-	s.client = sqs.New(client.Options(), sqsclient.ApplyOptions)
+	s.client = sqs.New(client.Options(), sqsconfig.ApplyOptions)
 }
 
 // Describe implements [store.Sender]. The sender logs to [slog.Default] until it inherits a consumer's logger.
 func (s *Sender) Describe() store.SenderCapabilities {
-	return store.SenderCapabilities{CheckAtStartup: s.CheckAtStartup, InheritLogger: lazylog.SetTargetFunc(s.log)}
+	return store.SenderCapabilities{CheckAtStartup: s.CheckAtStartup, InheritLogger: inheritedlog.SetTargetFunc(s.log)}
 }
 
 // CheckAtStartup verifies the SDK's environment. A missing queue shows only with its first message.

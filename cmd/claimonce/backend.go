@@ -46,8 +46,8 @@ type recordPruner interface {
 	Strip(ctx context.Context, rec store.Record) (done bool, err error)
 }
 
-// An auditStore is what the commands need from the audit table.
-type auditStore interface {
+// An auditTableClient is what the commands need from the audit table.
+type auditTableClient interface {
 	audit.Sink
 	audit.Reader
 	Check(ctx context.Context) error
@@ -56,7 +56,7 @@ type auditStore interface {
 // An openedDatabase is the database that holds the records and the audit trail.
 type openedDatabase struct {
 	store    recordStore
-	audit    auditStore       // nil if there is no audit table
+	audit    auditTableClient // nil if there is no audit table
 	dynamoDB *dynamodb.Client // for the checks of "claimonce doctor"; nil on other databases
 	// callerIdentity returns who the database says the caller is.
 	// It is nil on an emulator, where the audit trail may go to a local file instead of a table.

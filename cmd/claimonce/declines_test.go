@@ -13,7 +13,7 @@ import (
 func TestInspectAndExportShowACaughtDecline(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		_, err := dedupe.Do(t.Context(), h.dedupeClient(dedupe.Config{}), keyOf("k"), []byte("{}"), dedupe.AtMostOnce(),
-			dedupetest.HandlerIgnoringDecline)
+			dedupetest.HandlerSucceedingDespiteDecline)
 		consoletest.Must(t, err)
 		time.Sleep(time.Hour)
 		shown := h.does("inspect k -o refund -t acme", 0)

@@ -9,7 +9,7 @@ import (
 
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
-	"github.com/claimonce/claimonce/internal/aws/sqsclient"
+	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
 )
 
 // fakeLambda responses the only two calls that the Terraform module allows an operator. Its mappings are on page two.
@@ -58,7 +58,7 @@ func TestDoctorFindsEachMistakeOfAFunctionAndNoOther(t *testing.T) {
 			onCall(t, func(t *testing.T, h *harness) {
 				w := newWard(h)
 				w.queue["VisibilityTimeout"] = cmp.Or(c.hidden, "180")
-				queue, err := sqsclient.GetAttributes(t.Context(), awssqs.NewFromConfig(h.aws()), w.open())
+				queue, err := sqsconfig.GetAttributes(t.Context(), awssqs.NewFromConfig(h.aws()), w.open())
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -18,8 +18,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/aws/sqsclient"
-	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
+	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
@@ -54,7 +54,7 @@ func (w *ward) open() string {
 		return *out.QueueUrl
 	}
 	if w.receives != "" {
-		dead, err := sqsclient.GetAttributes(w.t.Context(), client, create("refunds-dlq"+w.suffix, w.dead))
+		dead, err := sqsconfig.GetAttributes(w.t.Context(), client, create("refunds-dlq"+w.suffix, w.dead))
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -111,7 +111,7 @@ func inFlightAre(n int) func(http.Header, []byte) []byte {
 
 // Each mistake is planted alone, and is the only thing that is found wrong.
 func TestDoctorFindsEachMistakeAndNoOther(t *testing.T) {
-	basetest.SkipIfShort(t)
+	testenv.SkipIfShort(t)
 	const key = queue.DefaultKeyAttribute
 	for name, c := range map[string]struct {
 		plant func(w *ward) // before the queues are made

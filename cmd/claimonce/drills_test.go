@@ -16,10 +16,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/aws/sqsclient"
+	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/fixture"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -156,7 +156,7 @@ func aKeyIsReused(d *drill) {
 }
 
 func theMappingIsDisabled(d *drill) {
-	attributes, err := sqsclient.GetAttributes(d.t.Context(), awssqs.NewFromConfig(d.aws()), d.queue)
+	attributes, err := sqsconfig.GetAttributes(d.t.Context(), awssqs.NewFromConfig(d.aws()), d.queue)
 	if err != nil {
 		d.t.Fatal(err)
 	}
@@ -287,7 +287,7 @@ func oneOrderIsUnavailable(d *drill) {
 
 func theQueueWasRenamed(d *drill) {
 	renamed := d.queue
-	old, _, err := fixture.MakeQueues(d.t.Context(), awssqs.NewFromConfig(d.aws()), "old-refunds", "replies")
+	old, _, err := testsetup.MakeQueues(d.t.Context(), awssqs.NewFromConfig(d.aws()), "old-refunds", "replies")
 	if err != nil {
 		d.t.Fatal(err)
 	}

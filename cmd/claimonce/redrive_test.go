@@ -21,10 +21,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
-	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/fixture"
+	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -47,7 +47,7 @@ type shop struct {
 
 func openShop(h *harness) *shop {
 	h.t.Helper()
-	url, _, err := fixture.MakeQueues(h.t.Context(), awssqs.NewFromConfig(h.aws()), "refunds", "replies")
+	url, _, err := testsetup.MakeQueues(h.t.Context(), awssqs.NewFromConfig(h.aws()), "refunds", "replies")
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -352,7 +352,7 @@ func TestAnUnreadableRecordIsNotPrintedAsAbsent(t *testing.T) {
 
 // The window is a day, so that the brokers still have the dead letters when it is over.
 func TestAnOldLetterGoesBackOnlyWhileItHasARecord(t *testing.T) {
-	basetest.SkipIfShort(t)
+	testenv.SkipIfShort(t)
 	onEachBroker(t, func(s *shop, flags string, send func(string)) {
 		s.down = true
 		s.change = func(c *consumer.Config) {
@@ -404,7 +404,7 @@ func TestRedriveSaysIfARetryOnlyAddsNulls(t *testing.T) {
 
 // SQS cuts a dead letter's detail, and the record's reason comes first in it.
 func TestTheLetterOfALongLoopKeepsItsWarningAndItsIdentity(t *testing.T) {
-	basetest.SkipIfShort(t)
+	testenv.SkipIfShort(t)
 	long := errors.New(strings.Repeat("no ", rules.MaxReasonBytes))
 	for _, last := range []error{dedupe.NotCommitted(long), dedupe.Permanent(long), long} {
 		onCall(t, func(t *testing.T, h *harness) {

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 )
@@ -83,7 +83,7 @@ func (a *app) forEachPage(ctx context.Context, from string, page processPageFunc
 // throttle waits long enough to keep a loop below perSecond. 0 means no limit.
 func throttle(ctx context.Context, perSecond float64) error {
 	if perSecond > 0 {
-		retry.Sleep(ctx, time.Duration(float64(time.Second)/perSecond))
+		backoff.Sleep(ctx, time.Duration(float64(time.Second)/perSecond))
 	}
 	return context.Cause(ctx)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/queueflags"
-	"github.com/claimonce/claimonce/internal/aws/sqsclient"
+	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -74,7 +74,7 @@ also the record's key.`,
 		if err != nil {
 			return err
 		}
-		w := queueflags.WorkerSettings{SQS: sqs.NewFromConfig(cfg, sqsclient.ApplyOptions)}
+		w := queueflags.WorkerSettings{SQS: sqs.NewFromConfig(cfg, sqsconfig.ApplyOptions)}
 		url, err := w.QueueURL(cmd.Context(), *name)
 		if err != nil {
 			return err

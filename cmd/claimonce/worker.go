@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/queueflags"
-	"github.com/claimonce/claimonce/internal/aws/sqsclient"
+	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
 	"github.com/claimonce/claimonce/internal/triage"
 )
 
@@ -54,7 +54,7 @@ func (a *app) connectToWorkerBroker(ctx context.Context, w *queueflags.WorkerSet
 	}
 	cfg, err := a.loadAWSConfig(ctx, "SQS")
 	if err == nil {
-		w.SQS = awssqs.NewFromConfig(cfg, sqsclient.ApplyOptions)
+		w.SQS = awssqs.NewFromConfig(cfg, sqsconfig.ApplyOptions)
 	}
 	return err
 }

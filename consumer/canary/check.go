@@ -9,7 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/broker/canarymsg"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -68,11 +68,11 @@ var ErrNotArrived = errors.New("no worker has recorded the canary's result")
 // If ctx ends first, the error wraps [ErrNotArrived] and says where to look. You may then call Await again.
 // One more read, of at most a second, finds out whether the check has reached a worker of other operations.
 func (c *Check) Await(ctx context.Context, records store.Store) (Result, error) {
-	started, backoff := time.Now(), retry.Backoff{Base: 100 * time.Millisecond, Max: 2 * time.Second}
+	started, delays := time.Now(), backoff.Exponential{Base: 100 * time.Millisecond, Max: 2 * time.Second}
 	advice := "check the dead letters for a wrapped body, the filter policies, " +
 		"and that workers of this operation run with this store; see docs/troubleshooting.md#canary-does-not-arrive"
 	var storeErr error
-	for again := true; again; again = retry.Sleep(ctx, backoff.Next()) {
+	for again := true; again; again = backoff.Sleep(ctx, delays.Next()) {
 		rec, err := records.Load(ctx, c.body.RecordKey(c.body.Operation))
 		switch {
 		case errors.Is(err, dedupe.ErrMisconfigured), errors.Is(err, store.ErrNewerSchema):

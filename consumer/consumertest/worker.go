@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/idempotency/keyenc"
+	"github.com/claimonce/claimonce/internal/idempotency/keyescape"
 	"github.com/claimonce/claimonce/internal/idempotency/testnamespace"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
 	"github.com/claimonce/claimonce/queue"
@@ -350,7 +350,7 @@ func (w *Worker) checkLookupFalsePositive(
 	other := rec.Clone()
 	other.Key.ID = id
 	for name, value := range other.Labels {
-		if value == rec.Key.ID || keyenc.EncodeKey(value) == part {
+		if value == rec.Key.ID || keyescape.EncodeKey(value) == part {
 			other.Labels[name] = id
 		}
 	}

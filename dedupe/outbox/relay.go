@@ -12,8 +12,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/outboxresend"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -72,7 +72,7 @@ func (r *Relay) Run(ctx context.Context) {
 		if err = errors.Join(r.resender.SendAll(ctx, keys), err); err != nil && ctx.Err() == nil {
 			r.logFailure(ctx, err)
 		}
-		if !retry.Sleep(ctx, retry.AddJitter(r.engine.Timeouts().RelayInterval)) {
+		if !backoff.Sleep(ctx, backoff.AddJitter(r.engine.Timeouts().RelayInterval)) {
 			return
 		}
 	}

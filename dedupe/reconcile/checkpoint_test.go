@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -71,7 +71,7 @@ type slowLists struct{ store.Store }
 
 func (slowLists) Describe() store.Capabilities {
 	return store.Capabilities{List: func(ctx context.Context, _ store.Query) (store.Page, error) {
-		retry.Sleep(ctx, 5*time.Second)
+		backoff.Sleep(ctx, 5*time.Second)
 		return store.Page{}, ctx.Err()
 	}}
 }

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -77,19 +77,19 @@ func (pc *passCoordinator) startQueueWorkers(ctx, workCtx context.Context) (drai
 // run leads whenever it gets the lease, until ctx ends.
 func (pc *passCoordinator) run(ctx, workCtx context.Context) {
 	failures := 0
-	for pause := retry.FullJitter(pc.scaledPollInterval(startJitterIntervals)); retry.Sleep(ctx, pause); {
+	for pause := backoff.FullJitter(pc.scaledPollInterval(startJitterIntervals)); backoff.Sleep(ctx, pause); {
 		wait, err := pc.acquireLease(ctx)
 		pc.reportError(ctx, err)
 		failures++
 		if err == nil {
 			failures = 0
 		}
-		pause = retry.AddJitter(pc.scaledPollInterval(followerPollIntervals))
+		pause = backoff.AddJitter(pc.scaledPollInterval(followerPollIntervals))
 		switch {
 		case wait > 0: // The jitter keeps the fleet from racing for a lease that ends.
-			pause = min(pause, wait+retry.EqualJitter(pc.pollInterval()/2))
+			pause = min(pause, wait+backoff.EqualJitter(pc.pollInterval()/2))
 		case err != nil && failures < maxCheckpointAttempts:
-			pause = retry.EqualJitter(pc.scaledPollInterval(checkpointRetryIntervals))
+			pause = backoff.EqualJitter(pc.scaledPollInterval(checkpointRetryIntervals))
 			continue
 		default:
 			pc.setFollowing(false)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -236,7 +236,7 @@ func (p *attentionListPass) readLists(ctx context.Context) error {
 			}
 			p.InUnsentList = true
 		}
-		if !retry.Sleep(ctx, p.pageDelay(records)) {
+		if !backoff.Sleep(ctx, p.pageDelay(records)) {
 			return ctx.Err()
 		}
 	}
@@ -383,15 +383,15 @@ func (r *operationReconciler) isBeingReconciled(rec store.Record) bool {
 	waited := r.engine.Now().Sub(rec.Attention.At)
 	switch {
 	// Another queue or service has claimed it, and may use another provider. So that one's reconciler must look it up.
-	case r.seenFacts.has(awaitsOtherGroupMarker(rec)):
+	case r.seenFacts.has(awaitsOtherGroupFact(rec)):
 		return waited < otherGroupGracePeriod
 	// This reconciler will not resolve it: it has no lookup functions, none applies to the record, or the record has
 	// used up its lookups.
-	case !r.hasLookups() || r.seenFacts.has(skippedRecordMarker(rec)):
+	case !r.hasLookups() || r.seenFacts.has(leftToOthersFact(rec)):
 		return false
 	}
 	// A record that was loaded and not skipped gets its lookups here. One that was not loaded yet is trusted briefly.
-	return r.seenFacts.has(loadedUnknownMarker(rec)) || waited < firstCheckGracePeriod
+	return r.seenFacts.has(unknownOutcomeLoadedFact(rec)) || waited < firstCheckGracePeriod
 }
 
 // shouldLoadRecord keeps each poll from loading the same records again. It is false if an earlier load showed that the
@@ -399,7 +399,7 @@ func (r *operationReconciler) isBeingReconciled(rec store.Record) bool {
 // process is working on the record, or has scheduled it for later in its in-memory queue.
 func (r *operationReconciler) shouldLoadRecord(e attentionListEntry) bool {
 	rec := e.record()
-	return !r.seenFacts.has(skippedRecordMarker(rec)) && !r.queue.isRunningOrDelayed(rec, time.Now())
+	return !r.seenFacts.has(leftToOthersFact(rec)) && !r.queue.isRunningOrDelayed(rec, time.Now())
 }
 
 // pickCandidates chooses the records to load: first up to limit unknown outcomes, then the newest of the others.

@@ -51,7 +51,7 @@ func (r *operationReconciler) resendUnsentOutbox(ctx context.Context, waiting []
 	for _, e := range waiting {
 		// Leave out entries newer than cutoff, whose writer may be sending them right now, and those with lost
 		// messages.
-		if !e.listedAt.After(cutoff) && !r.seenFacts.has(lostOutboxMarker(e.record())) {
+		if !e.listedAt.After(cutoff) && !r.seenFacts.has(outboxMessagesLostFact(e.record())) {
 			keys[e.key] = e.listedAt
 		}
 	}
@@ -124,14 +124,14 @@ func (r *operationReconciler) handleSendResult(ctx context.Context, res outboxre
 	}
 	r.outbox.backOff(res.Key, r.backoff)
 	if rec.AwaitsRelay() && errors.Is(err, dedupe.ErrNoResult) {
-		r.seenFacts.add(lostOutboxMarker(rec))
+		r.seenFacts.add(outboxMessagesLostFact(rec))
 	}
 }
 
-// lostOutboxMarker identifies a record that stores fewer outbox messages than its handler made (ErrNoResult). Only an
-// operator can fix that, so the reconciler remembers the marker and stops retrying.
-func lostOutboxMarker(rec store.Record) seenRecordMarker {
-	return newSeenRecordMarker("unsent", rec.Key, rec.Attention.At, "")
+// outboxMessagesLostFact identifies a record that stores fewer outbox messages than its handler made (ErrNoResult).
+// Only an operator can fix that, so the reconciler remembers the marker and stops retrying.
+func outboxMessagesLostFact(rec store.Record) recordFactHash {
+	return hashRecordFact("unsent", rec.Key, rec.Attention.At, "")
 }
 
 // sendDue removes the keys that are backing off, and makes a pass over the others.

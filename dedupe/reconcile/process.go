@@ -44,7 +44,7 @@ func (r *operationReconciler) processRecord(
 	case rec.HasUnsentMessages():
 		return r.processUnsentOutbox(workCtx, rec)
 	case rec.State == store.StateUnknown:
-		r.seenFacts.add(loadedUnknownMarker(rec))
+		r.seenFacts.add(unknownOutcomeLoadedFact(rec))
 	}
 	from, what := r.nextAction(rec, r.reconcileGroup)
 	// The record was looked up before, another process leads, and our own lookups keep failing: let the leader go
@@ -159,8 +159,8 @@ func (r *operationReconciler) rememberSkippedRecord(ctx context.Context, rec sto
 	if rec.Attention.Reasons == 0 {
 		return
 	}
-	r.seenFacts.add(skippedRecordMarker(rec))
-	if r.awaitsOtherGroup(rec) && r.seenFacts.add(awaitsOtherGroupMarker(rec)) {
+	r.seenFacts.add(leftToOthersFact(rec))
+	if r.awaitsOtherGroup(rec) && r.seenFacts.add(awaitsOtherGroupFact(rec)) {
 		r.engine.Config().Logger.InfoContext(ctx, "an unknown outcome waits for another reconcile group",
 			"operation", r.operation, r.engine.KeyLogAttr(rec.Key),
 			"reconcile_group", rec.Recovery.ReconcileGroup)
@@ -176,7 +176,7 @@ func (r *operationReconciler) awaitsOtherGroup(rec store.Record) bool {
 // because the one that ran the last lookup may have died.
 func (r *operationReconciler) leaveToOperator(ctx context.Context, rec store.Record) {
 	r.rememberSkippedRecord(ctx, rec)
-	if r.reportedFacts.add(lastLookupMarker(rec)) {
+	if r.reportedFacts.add(lookupsExhaustedFact(rec)) {
 		r.reportEvent(ctx, Event{Kind: KindGivenUp, Key: rec.Key, State: rec.State, Lookups: rec.Reconcile.Attempts})
 	}
 }
@@ -217,7 +217,7 @@ func (r *operationReconciler) handleStoreError(
 	}
 	e := Event{Kind: KindError, Key: key, State: state, Err: err}
 	if errors.Is(err, store.ErrCorrupt) || errors.Is(err, store.ErrNewerSchema) {
-		if r.reportedFacts.add(unusableRecordMarker(key, err)) {
+		if r.reportedFacts.add(corruptOrTooNewFact(key, err)) {
 			r.reportEvent(ctx, e)
 		}
 		return recheckPlan{} // Another try cannot help. The list or the scan finds the record again after its repair.
@@ -234,60 +234,60 @@ const maxSeenCacheSize = 250_000
 // costs one more read or report per record.
 type seenFactSet struct {
 	mu    sync.Mutex
-	known map[seenRecordMarker]struct{}
+	known map[recordFactHash]struct{}
 }
 
-// A seenRecordMarker is the hash of one fact about a record. It includes the time, owner or error that the fact depends
+// A recordFactHash is the hash of one fact about a record. It includes the time, owner or error that the fact depends
 // on, so it stops matching when that changes.
-type seenRecordMarker [16]byte
+type recordFactHash [16]byte
 
-func newSeenRecordMarker(what string, key dedupe.Key, at time.Time, by string) seenRecordMarker {
+func hashRecordFact(what string, key dedupe.Key, at time.Time, by string) recordFactHash {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s\x00%s\x00%d\x00%s", what, key.StoreID(), at.UnixMilli(), by))
-	return seenRecordMarker(sum[:16])
+	return recordFactHash(sum[:16])
 }
 
-// skippedRecordMarker marks a record as left to others, until it joins the attention list anew.
-func skippedRecordMarker(rec store.Record) seenRecordMarker {
-	return newSeenRecordMarker("listed", rec.Key, rec.Attention.At, "")
+// leftToOthersFact marks a record as left to others, until it joins the attention list anew.
+func leftToOthersFact(rec store.Record) recordFactHash {
+	return hashRecordFact("listed", rec.Key, rec.Attention.At, "")
 }
 
-// loadedUnknownMarker marks an unknown outcome that the reconciler has loaded. Unless it has a skippedRecordMarker too,
-// the reconciler looks it up. The two share a seenFactSet, so both are forgotten and learned again together.
-func loadedUnknownMarker(rec store.Record) seenRecordMarker {
-	return newSeenRecordMarker("loaded_unknown", rec.Key, rec.Attention.At, "")
+// unknownOutcomeLoadedFact marks an unknown outcome that the reconciler has loaded. Unless it has a leftToOthersFact
+// too, the reconciler looks it up. The two share a seenFactSet, so both are forgotten and learned again together.
+func unknownOutcomeLoadedFact(rec store.Record) recordFactHash {
+	return hashRecordFact("loaded_unknown", rec.Key, rec.Attention.At, "")
 }
 
-// awaitsOtherGroupMarker marks a listed record that waits for another reconcile group.
-// It shares a seenFactSet with skippedRecordMarker too.
-func awaitsOtherGroupMarker(rec store.Record) seenRecordMarker {
-	return newSeenRecordMarker("other_group", rec.Key, rec.Attention.At, "")
+// awaitsOtherGroupFact marks a listed record that waits for another reconcile group.
+// It shares a seenFactSet with leftToOthersFact too.
+func awaitsOtherGroupFact(rec store.Record) recordFactHash {
+	return hashRecordFact("other_group", rec.Key, rec.Attention.At, "")
 }
 
-// lastLookupMarker marks a record as reported for having used up its lookups.
-func lastLookupMarker(rec store.Record) seenRecordMarker {
-	return newSeenRecordMarker("last_lookup", rec.Key, time.Time{}, rec.Reconcile.Owner)
+// lookupsExhaustedFact marks a record as reported for having used up its lookups.
+func lookupsExhaustedFact(rec store.Record) recordFactHash {
+	return hashRecordFact("last_lookup", rec.Key, time.Time{}, rec.Reconcile.Owner)
 }
 
-// unusableRecordMarker marks a corrupt or too new record as reported with this error.
-func unusableRecordMarker(key dedupe.Key, why error) seenRecordMarker {
-	return newSeenRecordMarker("unusable", key, time.Time{}, why.Error())
+// corruptOrTooNewFact marks a corrupt or too new record as reported with this error.
+func corruptOrTooNewFact(key dedupe.Key, why error) recordFactHash {
+	return hashRecordFact("unusable", key, time.Time{}, why.Error())
 }
 
 // add is false if it is known already.
-func (s *seenFactSet) add(k seenRecordMarker) bool {
+func (s *seenFactSet) add(k recordFactHash) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, known := s.known[k]; known {
 		return false
 	}
 	if s.known == nil || len(s.known) >= maxSeenCacheSize {
-		s.known = map[seenRecordMarker]struct{}{}
+		s.known = map[recordFactHash]struct{}{}
 	}
 	s.known[k] = struct{}{}
 	return true
 }
 
-func (s *seenFactSet) has(k seenRecordMarker) bool {
+func (s *seenFactSet) has(k recordFactHash) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, known := s.known[k]

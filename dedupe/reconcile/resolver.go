@@ -11,7 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"
 )
@@ -83,7 +83,7 @@ func (r *operationReconciler) earliestLookupAt(rec store.Record) time.Time {
 
 // backoff returns the back-off after the given number of tries.
 func (r *operationReconciler) backoff(tries int) time.Duration {
-	return retry.ExponentialDelay(r.tuning.LookupBackoff, r.tuning.MaxLookupBackoff, tries)
+	return backoff.ExponentialDelay(r.tuning.LookupBackoff, r.tuning.MaxLookupBackoff, tries)
 }
 
 // unhealthyThreshold is how many failures in a row suggest that the cause may be in this process.
@@ -201,7 +201,7 @@ func retryStoreCall(ctx context.Context, f func() error) (tries int, err error) 
 		if err = catchStorePanic(f); err == nil || isPermanentError(err) || errors.Is(err, safecall.ErrGoexit) {
 			return tries, err
 		}
-		if !retry.Sleep(ctx, pause) {
+		if !backoff.Sleep(ctx, pause) {
 			return tries, err
 		}
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/tablescan"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
 // This file paces the reconciler's scan for stuck records. The scan must end in time, by default within a day, without
@@ -146,7 +146,7 @@ func (p *tableScanPass) refreshTableSize(ctx context.Context) {
 		return err
 	})
 	if err != nil && ctx.Err() == nil {
-		p.nextSizeAt = time.Now().Add(retry.ExponentialDelay(10*time.Second, time.Hour, p.sizeFailures))
+		p.nextSizeAt = time.Now().Add(backoff.ExponentialDelay(10*time.Second, time.Hour, p.sizeFailures))
 		p.sizeFailures++
 		eng.Config().Logger.WarnContext(ctx, "the table's size cannot be read, so the scan may be too slow",
 			"operation", p.firstOperationReconciler().operation, "err", err)

@@ -14,8 +14,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
-	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -70,7 +70,7 @@ func (l *largeTable) List(ctx context.Context, q store.Query) (store.Page, error
 	}
 	l.add(page.Scanned, 1)
 	defer l.add(0, -1)
-	retry.Sleep(ctx, 100*time.Millisecond)
+	backoff.Sleep(ctx, 100*time.Millisecond)
 	return page, ctx.Err()
 }
 
@@ -121,7 +121,7 @@ func onLambda(t *testing.T, s *largeTable, cfg reconcile.Config) func() reconcil
 
 func inEachDeployment(t *testing.T, test func(*testing.T, deployment)) {
 	t.Helper()
-	basetest.SkipIfShort(t)
+	testenv.SkipIfShort(t)
 	for name, deploy := range map[string]deployment{"container": inContainer, "Lambda": onLambda} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

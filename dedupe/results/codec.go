@@ -68,14 +68,14 @@ func (a associatedData) digest(key dedupe.Key, e encodedBody) []byte {
 }
 
 // EncodeMessage implements [engine.ResultStorage].
-func (s *bodyStorage) EncodeMessage(ctx context.Context, key dedupe.Key, n int, o *dedupe.OutboxMessage) error {
+func (s *codecAndBlobStorage) EncodeMessage(ctx context.Context, key dedupe.Key, n int, o *dedupe.OutboxMessage) error {
 	e, err := s.compressAndSeal(ctx, key, o.Body, messageAssociatedData(*o, n))
 	o.Body, o.Encoding, o.Size = e.body, e.encoding, e.size
 	return err
 }
 
 // DecodeMessage implements [engine.ResultStorage].
-func (s *bodyStorage) DecodeMessage(ctx context.Context, key dedupe.Key, n int, o *dedupe.OutboxMessage) error {
+func (s *codecAndBlobStorage) DecodeMessage(ctx context.Context, key dedupe.Key, n int, o *dedupe.OutboxMessage) error {
 	body, err := s.openAndDecompress(ctx, key, encodedBody{o.Body, o.Encoding, o.Size}, messageAssociatedData(*o, n))
 	o.Body = body
 	o.Encoding = ""
@@ -84,7 +84,7 @@ func (s *bodyStorage) DecodeMessage(ctx context.Context, key dedupe.Key, n int, 
 }
 
 // WouldDropEncryption implements [engine.ResultStorage].
-func (s *bodyStorage) WouldDropEncryption(rec store.Record) bool {
+func (s *codecAndBlobStorage) WouldDropEncryption(rec store.Record) bool {
 	return rec.Result != nil && isSealed(rec.Result.Encoding) && s.cfg.Codec == nil
 }
 
@@ -123,7 +123,7 @@ func isSealed(encoding string) bool {
 }
 
 // compressAndSeal compresses before it seals, because sealed bytes do not compress.
-func (s *bodyStorage) compressAndSeal(
+func (s *codecAndBlobStorage) compressAndSeal(
 	ctx context.Context, key dedupe.Key, plain []byte, v associatedData,
 ) (encodedBody, error) {
 	e := encodedBody{body: plain}
@@ -170,7 +170,7 @@ func compress(plain []byte) []byte {
 }
 
 // openAndDecompress is the inverse of compressAndSeal.
-func (s *bodyStorage) openAndDecompress(
+func (s *codecAndBlobStorage) openAndDecompress(
 	ctx context.Context, key dedupe.Key, e encodedBody, v associatedData,
 ) ([]byte, error) {
 	if s.cfg.Codec != nil && !s.cfg.AcceptUnsealed && !isSealed(e.encoding) {

@@ -12,7 +12,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"
 )
@@ -38,8 +39,8 @@ type Config struct {
 	Regenerate func(ctx context.Context, rec store.Record) (dedupe.Result, error)
 }
 
-// bodyStorage is the [engine.ResultStorage] behind a [dedupe.ResultStorage].
-type bodyStorage struct {
+// codecAndBlobStorage is the [engine.ResultStorage] behind a [dedupe.ResultStorage].
+type codecAndBlobStorage struct {
 	cfg       Config
 	hungCalls atomic.Int64 // calls of the codec or the blob store that timed out and have not returned
 }
@@ -49,11 +50,11 @@ func New(cfg Config) (*dedupe.ResultStorage, error) {
 	if cfg.Codec != nil && !hasValidCodecName(cfg.Codec) {
 		return nil, errors.New("results: Codec.Name must be 1 to 32 characters of a-z 0-9 _ - and not gzip")
 	}
-	return engine.WrapOpaque[dedupe.ResultStorage, engine.ResultStorage](&bodyStorage{cfg: cfg}), nil
+	return engine.WrapOpaque[dedupe.ResultStorage, engine.ResultStorage](&codecAndBlobStorage{cfg: cfg}), nil
 }
 
 // EncodeResult implements [engine.ResultStorage].
-func (s *bodyStorage) EncodeResult(
+func (s *codecAndBlobStorage) EncodeResult(
 	ctx context.Context, eng *engine.Engine, rec store.Record, writer string, res dedupe.Result,
 ) (dedupe.Result, error) {
 	cfg := eng.Config()
@@ -79,7 +80,9 @@ func (s *bodyStorage) EncodeResult(
 	})
 }
 
-func (s *bodyStorage) encodeResult(ctx context.Context, key dedupe.Key, res dedupe.Result) (dedupe.Result, error) {
+func (s *codecAndBlobStorage) encodeResult(
+	ctx context.Context, key dedupe.Key, res dedupe.Result,
+) (dedupe.Result, error) {
 	if !s.needsEncoding(res) {
 		return res, nil
 	}
@@ -92,12 +95,12 @@ func (s *bodyStorage) encodeResult(ctx context.Context, key dedupe.Key, res dedu
 }
 
 // needsEncoding reports whether a result has a body, or headers that the codec must authenticate.
-func (s *bodyStorage) needsEncoding(res dedupe.Result) bool {
+func (s *codecAndBlobStorage) needsEncoding(res dedupe.Result) bool {
 	return res.Body != nil || s.cfg.Codec != nil && len(res.Headers) > 0
 }
 
 // DecodeResult implements [engine.ResultStorage].
-func (s *bodyStorage) DecodeResult(
+func (s *codecAndBlobStorage) DecodeResult(
 	ctx context.Context, eng *engine.Engine, rec store.Record, res dedupe.Result,
 ) (_ dedupe.Result, err error) {
 	expired := !res.ValidUntil.IsZero() && !eng.Now().Before(res.ValidUntil)
@@ -117,7 +120,7 @@ func (s *bodyStorage) DecodeResult(
 	return res, err
 }
 
-func (s *bodyStorage) regenerateResult(ctx context.Context, rec store.Record) (res dedupe.Result, err error) {
+func (s *codecAndBlobStorage) regenerateResult(ctx context.Context, rec store.Record) (res dedupe.Result, err error) {
 	if err = safecall.RunErrInGoroutine(func() (err error) {
 		res, err = s.cfg.Regenerate(ctx, rec)
 		return err
@@ -154,7 +157,9 @@ var (
 
 // callWithTimeout runs keep, a call of the codec or the blob store, and stops waiting if it ignores the end of ctx. The
 // operation is then recorded as completed without its result's body, instead of staying in progress.
-func (s *bodyStorage) callWithTimeout(ctx context.Context, keep func() (dedupe.Result, error)) (dedupe.Result, error) {
+func (s *codecAndBlobStorage) callWithTimeout(
+	ctx context.Context, keep func() (dedupe.Result, error),
+) (dedupe.Result, error) {
 	if s.hungCalls.Load() >= maxHungCalls {
 		return dedupe.Result{}, errTooManyHungCalls
 	}
@@ -165,7 +170,7 @@ func (s *bodyStorage) callWithTimeout(ctx context.Context, keep func() (dedupe.R
 		defer safecall.Recover(&err, "the codec or the blob store")
 		res, err = keep()
 	}()
-	waiting, cancel := retry.WithGracePeriod(ctx, cancelGracePeriod)
+	waiting, cancel := ctxdeadline.WithGracePeriod(ctx, cancelGracePeriod)
 	defer cancel()
 	select {
 	case <-done:
@@ -223,18 +228,18 @@ func blobExpiry(eng *engine.Engine, rec store.Record) time.Time {
 
 // putBlob retries until ctx ends, even after ErrMisconfigured:
 // a rotation of credentials looks like a missing permission.
-func (s *bodyStorage) putBlob(ctx context.Context, id string, data []byte, expires time.Time) error {
-	backoff := retry.Backoff{Base: 100 * time.Millisecond, Max: 5 * time.Second}
+func (s *codecAndBlobStorage) putBlob(ctx context.Context, id string, data []byte, expires time.Time) error {
+	delays := backoff.Exponential{Base: 100 * time.Millisecond, Max: 5 * time.Second}
 	for {
 		err := safecall.ReplacePanickingError(s.cfg.Blobs.Put(ctx, id, data, expires))
-		if err == nil || errors.Is(err, store.ErrTooLarge) || !retry.Sleep(ctx, backoff.Next()) {
+		if err == nil || errors.Is(err, store.ErrTooLarge) || !backoff.Sleep(ctx, delays.Next()) {
 			return err
 		}
 	}
 }
 
 // getBlob fills in the body. If the blob is missing or corrupt, it marks the result Unavailable.
-func (s *bodyStorage) getBlob(
+func (s *codecAndBlobStorage) getBlob(
 	ctx context.Context, eng *engine.Engine, key dedupe.Key, res dedupe.Result,
 ) (dedupe.Result, error) {
 	if s.cfg.Blobs == nil {
@@ -263,7 +268,7 @@ func (s *bodyStorage) getBlob(
 }
 
 // CheckAtStartup passes a consumer's start check on to the blob store.
-func (s *bodyStorage) CheckAtStartup(ctx context.Context) error {
+func (s *codecAndBlobStorage) CheckAtStartup(ctx context.Context) error {
 	if s.cfg.Blobs == nil {
 		return nil
 	}

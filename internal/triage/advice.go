@@ -17,8 +17,8 @@ import (
 // end without success in two states. A failed one had no effect. A terminated one was stopped by an operator or by its
 // handler, and may have had an effect. "Given up" is not a state: it says that the handler chose to end the operation.
 //
-// The advice depends on how uncertain an effect is. MayHaveEffect says that an earlier attempt may have had one, and
-// InDoubt that a repeat could also do harm. Retries may go on in both cases, but not in the state unknown.
+// The advice depends on how uncertain an effect is. MayHaveUnrecordedEffect says that an earlier attempt may have had
+// one, and InDoubt that a repeat could also do harm. Retries may go on in both cases, but not in the state unknown.
 // NeedsProviderCheck says that nobody has yet resolved such a doubt of a retryable record. See doubt.go for each.
 
 // OperatorAdvice explains a record to the operator on call.
@@ -110,10 +110,10 @@ func (a *OperatorAdvice) suggestNewKey(rec store.Record) {
 func (a *OperatorAdvice) explainUnknown(rec store.Record, now time.Time) {
 	a.addText("Nobody knows whether "+describeEffectInDoubt(rec)+" took effect.", describePartialCompletion(rec))
 	a.explainWhoResolves(rec, now)
-	// The state unknown is about the latest attempt, and MayHaveEffect about an earlier one, so both together usually
-	// mean that a retry ran. Leave out a record that became unknown because its retry was refused: the provider might
-	// not have recognized the repeat. A stalled owner's late report can also cause both without a retry.
-	if rec.MayHaveEffect() && !rules.ProviderMayNotDedupe(&rec) {
+	// The state unknown is about the latest attempt, and MayHaveUnrecordedEffect about an earlier one, so both together
+	// usually mean that a retry ran. Leave out a record that became unknown because its retry was refused: the provider
+	// might not have recognized the repeat. A stalled owner's late report can also cause both without a retry.
+	if rec.MayHaveUnrecordedEffect() && !rules.ProviderMayNotDedupe(&rec) {
 		a.addText("A retry was allowed before, and it may have run again. The earlier attempt may still take effect.")
 	}
 	a.adviseProviderCheck(rec)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
@@ -89,7 +89,7 @@ func writeOutcomeAuditEntry(ctx context.Context, trail audit.Sink, e audit.Entry
 		if err == nil {
 			return nil
 		}
-		if errors.Is(err, audit.ErrRejected) || !retry.Sleep(ctx, time.Second) {
+		if errors.Is(err, audit.ErrRejected) || !backoff.Sleep(ctx, time.Second) {
 			return &audit.UnauditedError{Entry: e, Err: err}
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -69,7 +69,7 @@ func mapConcurrently[T, R any](
 func (opts RateAndProgressOptions) throttle(ctx context.Context, start time.Time, index int) {
 	if opts.PerSecond > 0 {
 		due := start.Add(time.Duration(float64(index) / opts.PerSecond * float64(time.Second)))
-		retry.Sleep(ctx, time.Until(due))
+		backoff.Sleep(ctx, time.Until(due))
 	}
 }
 

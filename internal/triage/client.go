@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/idempotency/keyenc"
+	"github.com/claimonce/claimonce/internal/idempotency/keyescape"
 	"github.com/claimonce/claimonce/internal/idempotency/tablescan"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
@@ -120,7 +120,7 @@ func (c *Client) FindByKeyOrHash(ctx context.Context, s Scope, text string) (sto
 
 // checkKey validates a key. It also allows the extra characters of keys that a worker derives from a message's body.
 func (c *Client) checkKey(key dedupe.Key) error {
-	return key.Validate(keyenc.ExtraCharacters + c.engine().Config().KeyCharacters)
+	return key.Validate(keyescape.ExtraCharacters + c.engine().Config().KeyCharacters)
 }
 
 func (c *Client) distinctKeys(keys []dedupe.Key) ([]dedupe.Key, error) {

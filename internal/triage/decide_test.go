@@ -119,7 +119,7 @@ func TestEveryDecisionThatAllowsARunCanPayAgain(t *testing.T) {
 		{dedupe.Permanent(errDown), store.DoubtNone, "[allow-retry terminate]"},
 		{dedupe.NotCommitted(errDown), store.DoubtNone, "[allow-retry]"}, // It gives the provider new keys.
 		{dedupe.NotCommitted(errDown), store.DoubtOpen, "[allow-retry terminate]"},
-		{dedupe.NotCommitted(errDown), store.DoubtResolved, "[terminate]"}, // Its retry is allowed already.
+		{dedupe.NotCommitted(errDown), store.DoubtResolvedForRetry, "[terminate]"}, // Its retry is allowed already.
 	} {
 		d, rec := newClient(c.outcome)
 		rec.Doubt = c.doubt
@@ -177,7 +177,8 @@ func TestAllowRetryGivesNewKeysOnlyIfNoAttemptHadAnEffect(t *testing.T) {
 	doubtful := rec
 	doubtful.Doubt = store.DoubtOpen
 	resolved := must(d.PlanDecision(doubtful, allow)).After
-	if resolved.Doubt != store.DoubtResolved || resolved.DownstreamKey("pay", 0) != rec.DownstreamKey("pay", 0) {
+	if resolved.Doubt != store.DoubtResolvedForRetry ||
+		resolved.DownstreamKey("pay", 0) != rec.DownstreamKey("pay", 0) {
 		t.Errorf("in doubt: got %+v, want a resolved doubt and the same keys", resolved)
 	}
 	if _, err := d.PlanDecision(resolved, retryAll); !errors.Is(err, dedupe.ErrNotAllowed) {

@@ -19,10 +19,11 @@ import (
 
 // They build on these facts of a record:
 //   - StateUnknown: an attempt may have taken effect, and no retry runs until somebody resolves that.
-//   - MayHaveEffect: an earlier attempt may have had an effect beyond the completed steps (the field Doubt is set).
+//   - MayHaveUnrecordedEffect: an earlier attempt may have had an effect beyond the completed steps (the field
+//     Doubt is set).
 //     This can hold while retries go on, as after a timeout under SameKey.
-//   - InDoubt: the state is unknown, or MayHaveEffect holds and a repeat is not harmless. Harmless means AtLeastOnce,
-//     any handler but a consumer.Call, no recorded step, and no attempt that relies on a downstream key.
+//   - InDoubt: the state is unknown, or MayHaveUnrecordedEffect holds and a repeat is not harmless. Harmless means
+//     AtLeastOnce, any handler but a consumer.Call, no recorded step, and no attempt that relies on a downstream key.
 //   - Partial: a step has taken effect, but the operation is not completed.
 //   - Terminal: the operation is completed, failed or terminated.
 
@@ -35,7 +36,7 @@ func UnsafeToRepeat(rec store.Record) bool {
 		return false
 	}
 	_, interrupted := rec.InterruptedStep()
-	wasUnknown := rec.MayHaveEffect() && rec.Attention.Reasons&store.AttentionUnknown != 0
+	wasUnknown := rec.MayHaveUnrecordedEffect() && rec.Attention.Reasons&store.AttentionUnknown != 0
 	return rec.InDoubt() || rec.State == store.StateInProgress || interrupted || wasUnknown
 }
 
@@ -66,16 +67,17 @@ func redriveCanPayAgain(rec store.Record, now time.Time) bool {
 	return rec.State != store.StateRetryable || NeedsProviderCheck(rec)
 }
 
-// NeedsProviderCheck reports whether somebody must still ask the provider about a retryable record. DoubtResolved means
-// that a reconciler or an operator has allowed a retry, and that no attempt has run since. It does not rule out an
-// effect: a delayed request can still pay, and an operator's override sets it without a finding.
+// NeedsProviderCheck reports whether somebody must still ask the provider about a retryable record.
+// DoubtResolvedForRetry means that a reconciler or an operator has allowed a retry, and that no attempt has run since.
+// It does not rule out an effect: a delayed request can still pay,
+// and an operator's override sets it without a finding.
 func NeedsProviderCheck(rec store.Record) bool {
-	return rec.State == store.StateRetryable && UnsafeToRepeat(rec) && rec.Doubt != store.DoubtResolved
+	return rec.State == store.StateRetryable && UnsafeToRepeat(rec) && rec.Doubt != store.DoubtResolvedForRetry
 }
 
 // retryableWithoutEffect reports whether the operation may run again, and has had no effect beyond its completed steps.
 func retryableWithoutEffect(rec store.Record) bool {
-	return rec.State == store.StateRetryable && !rec.MayHaveEffect()
+	return rec.State == store.StateRetryable && !rec.MayHaveUnrecordedEffect()
 }
 
 // isOutcomeKnown reports whether the record has ended, or has no unknown outcome to resolve.

@@ -13,7 +13,7 @@ import (
 func TestOnlyAnOperationWithoutAnEffectIsAdvisedANewKey(t *testing.T) {
 	t.Parallel()
 	withBacklog(t, func(t *testing.T, b backlog) {
-		b.attempt(job("caught"), dedupe.AtMostOnce(), dedupetest.HandlerIgnoringDecline)
+		b.attempt(job("caught"), dedupe.AtMostOnce(), dedupetest.HandlerSucceedingDespiteDecline)
 		b.attempt(job("held"), dedupe.AtMostOnce(), func(ctx context.Context, op *dedupe.Operation) (string, error) {
 			_, _ = failsInStep(dedupe.Permanent(errDown), "reserve")(ctx, op)
 			return "unpaid", nil

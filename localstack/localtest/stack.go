@@ -35,11 +35,11 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/internal/aws/sqsclient"
+	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/testnamespace"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/localstack/internal/queueattrs"
 	"github.com/claimonce/claimonce/queue"
@@ -115,7 +115,7 @@ func newStack(t testing.TB, fifo bool) *Stack {
 	cfg := aws.Config{Region: region, Credentials: credentials.NewStaticCredentialsProvider("test", "test", "")}
 	cfg.BaseEndpoint = new(s.addEndpointToEnv("SQS"))
 	// Without these options, the SDK can lose the response to a send, and its retry adds a message to the test.
-	s.sqs = awssqs.NewFromConfig(cfg, sqsclient.ApplyOptions)
+	s.sqs = awssqs.NewFromConfig(cfg, sqsconfig.ApplyOptions)
 	cfg.BaseEndpoint = new(s.addEndpointToEnv("DYNAMODB"))
 	s.dynamo = dynamodb.NewFromConfig(cfg)
 
@@ -231,7 +231,7 @@ func (s *Stack) awaitMessageCount(want int, count func() int) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), s.Timeout)
 	defer cancel()
 	for got := count(); got < want; got = count() {
-		if !retry.Sleep(ctx, pollInterval) {
+		if !backoff.Sleep(ctx, pollInterval) {
 			s.t.Fatalf("localtest: saw %d of %d messages arrive within %v; call Send, or check the queue's "+
 				"subscription and its filter; start a worker of your own only after WaitForMessages",
 				got, want, s.Timeout)
@@ -356,7 +356,7 @@ func (s *Stack) waitUntilEmpty(until context.Context) {
 	s.t.Helper()
 	const emptyCounts = 2 // in a row, because one count can miss a message that is just changing its state
 	deadline := time.Now().Add(s.Timeout)
-	for empty := 0; empty < emptyCounts && retry.Sleep(until, pollInterval); {
+	for empty := 0; empty < emptyCounts && backoff.Sleep(until, pollInterval); {
 		left := s.countMessages(s.QueueURL) //nolint:contextcheck // A count that until cuts off would fail the test.
 		switch {
 		case left == 0:

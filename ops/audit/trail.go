@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 )
 
@@ -125,7 +125,7 @@ func (t *Trail) Flush(ctx context.Context) error {
 		case t.flushNow <- struct{}{}:
 		default:
 		}
-		retry.Sleep(ctx, flushPollInterval)
+		backoff.Sleep(ctx, flushPollInterval)
 	}
 }
 
@@ -300,7 +300,7 @@ func (t *Trail) appendWithRetry(batch []Entry) bool {
 			e := part[0]
 			part[0] = Entry{ID: e.ID, Time: e.Time, Event: EventDropped, Dropped: 1, DroppedSince: e.Time}
 		default: // A sink that rejects even the marker is down.
-			if !t.sleep(retry.ExponentialDelay(t.tuning.MinBackoff, t.tuning.MaxBackoff, pauses)) {
+			if !t.sleep(backoff.ExponentialDelay(t.tuning.MinBackoff, t.tuning.MaxBackoff, pauses)) {
 				return false
 			}
 			pauses++

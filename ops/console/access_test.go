@@ -21,7 +21,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
-	"github.com/claimonce/claimonce/internal/testkit/fixture"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/ops/admin/sqsadmin"
@@ -197,7 +197,7 @@ func sharedQueue(t *testing.T) (*testEnv, *awstest.Server) {
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		HTTPClient: server.Client(), BaseEndpoint: aws.String("http://aws.invalid"),
 	})
-	url, _, err := fixture.MakeQueues(t.Context(), client, "refunds", "replies")
+	url, _, err := testsetup.MakeQueues(t.Context(), client, "refunds", "replies")
 	consoletest.Must(t, err)
 	for i := range 78 {
 		tenant := "other"

@@ -78,7 +78,7 @@ type activityRow struct {
 	states        []string
 }
 
-func (c *Console) showActivity(ctx context.Context, req authorizedRequest) (pageResponse, error) {
+func (c *Console) showRecentOutcomes(ctx context.Context, req authorizedRequest) (pageResponse, error) {
 	p := activityPage{State: req.formValue("state"), Query: req.formValue("q")}
 	c.fillActivityPage(&p, c.loadRecentOutcomes(ctx, time.Now().Add(-pollInterval)), maxActivityRows)
 	return pageResponse{template: "activity", Title: "Activity", Data: p}, nil

@@ -165,7 +165,7 @@ func TestCaughtDeclineDoesNotLookLikeASuccess(t *testing.T) {
 		w.Trail.Details = true
 		key := consoletest.RefundKey("order-99")
 		_, err := dedupe.Do(t.Context(), w.Config.Client.Dedupe, key, []byte("{}"), dedupe.AtMostOnce(),
-			dedupetest.HandlerIgnoringDecline)
+			dedupetest.HandlerSucceedingDespiteDecline)
 		consoletest.Must(t, err)
 		w.OpenPage("operation?id="+url.QueryEscape(key.StoreID())).WantAbsent("took effect").
 			WantHTML("Completed, last step declined", dedupetest.DeclineReason, "Its last step was declined")

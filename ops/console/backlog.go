@@ -87,7 +87,7 @@ type backlogSample struct {
 	waiting int
 }
 
-func (p *backlogPoller) poll(ctx context.Context) backlogSnapshot {
+func (p *backlogPoller) cachedOrFreshSnapshot(ctx context.Context) backlogSnapshot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.stale.Swap(false) && time.Since(p.last.polledAt) < pollInterval {

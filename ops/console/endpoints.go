@@ -37,7 +37,7 @@ func (c *Console) endpoints() []endpoint {
 	return []endpoint{
 		{"GET /{$}", View, c.showOverview},
 		{"GET /operation", View, c.showOperation},
-		{"GET /activity", View, c.showActivity},
+		{"GET /activity", View, c.showRecentOutcomes},
 		{"GET /history", View, c.showHistory},
 		{"GET /search", View, c.search},
 		{"GET /scan", View, c.showScan},

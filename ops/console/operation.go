@@ -143,7 +143,7 @@ func (c *Console) showHistory(ctx context.Context, req authorizedRequest) (pageR
 		}
 	}
 	if h.ID == "" {
-		for _, rec := range c.watcher.poll(ctx).waiting {
+		for _, rec := range c.watcher.cachedOrFreshSnapshot(ctx).waiting {
 			if rec.Key.Hash() == h.KeyHash {
 				h.ID = rec.Key.ID
 			}

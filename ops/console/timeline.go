@@ -273,7 +273,7 @@ func stepsOnlyInAuditTrail(rec store.Record, events []timelineEvent) []triage.St
 		case slices.ContainsFunc(rec.Steps, func(step store.Step) bool { return step.Name == s.Name }):
 			return true
 		case s.Status == triage.StepStatusNoEffect:
-			return rec.State != store.StateRetryable || rec.MayHaveEffect()
+			return rec.State != store.StateRetryable || rec.MayHaveUnrecordedEffect()
 		}
 		return !rec.Terminal() || s.Status == "in doubt"
 	})

@@ -34,7 +34,7 @@ func TestEachDeclineCountsOnce(t *testing.T) {
 			t.Parallel()
 			handle := func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
 				completeStep(ctx, op, c.before)
-				value, err := dedupetest.HandlerIgnoringDecline(ctx, op)
+				value, err := dedupetest.HandlerSucceedingDespiteDecline(ctx, op)
 				completeStep(ctx, op, c.after)
 				if op.Attempt() == 1 {
 					err = c.firstErr

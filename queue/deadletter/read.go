@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/claimonce/claimonce/internal/stdext/jsonvalue"
+	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -60,7 +60,7 @@ type hiddenAttributesGetter interface{ DeadLetterAttributes() []queue.Attribute 
 // An attributeReader collects its errors, so that one bad attribute hides no other.
 type attributeReader struct {
 	message *queue.Message
-	packed  jsonvalue.OrderedObject
+	packed  jsondecode.OrderedObject
 	err     error
 }
 
@@ -76,7 +76,7 @@ func (r *attributeReader) unpackAttributes() {
 	if text == "" {
 		return
 	}
-	packed, err := jsonvalue.ParseObject(text)
+	packed, err := jsondecode.ParseObject(text)
 	r.recordError(AttributePacked, err)
 	r.packed = packed
 }

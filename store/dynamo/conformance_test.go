@@ -14,7 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/internal/aws/ddbtable"
+	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -176,7 +176,7 @@ func checkForeignExpiry(t *testing.T, e env) {
 	_, loadErr := e.store.Load(t.Context(), keyOf(t))
 	_, claimErr := e.store.CompareAndSwap(t.Context(), keyOf(t), store.AbsentAt(noon), sample(t, "claimed"))
 	for what, err := range map[string]error{"Load": loadErr, "CompareAndSwap": claimErr} {
-		bad, ok := errors.AsType[*ddbtable.CorruptItemError](err)
+		bad, ok := errors.AsType[*ddbinspect.CorruptItemError](err)
 		if !ok || bad.Attribute != "expires_at" || errors.Is(err, store.ErrConflict) {
 			t.Errorf("%s: got %v, want an CorruptItemError about expires_at and no conflict", what, err)
 		}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/internal/aws/ddbtable"
+	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -23,7 +23,7 @@ type itemDecoder struct {
 
 func (d *itemDecoder) noteBadAttribute(name, problem string) {
 	if d.err == nil {
-		d.err = &ddbtable.CorruptItemError{Attribute: name, Problem: problem}
+		d.err = &ddbinspect.CorruptItemError{Attribute: name, Problem: problem}
 	}
 }
 

@@ -20,8 +20,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -29,7 +29,7 @@ import (
 
 func TestMain(m *testing.M) {
 	slog.SetDefault(slog.New(slog.DiscardHandler))
-	basetest.ReduceGC()
+	testenv.ReduceGC()
 	os.Exit(m.Run())
 }
 
@@ -291,7 +291,7 @@ func terminated(rec store.Record) store.Record {
 
 // retryAllowed resolves a record's doubt as an operator does.
 func retryAllowed(rec store.Record) store.Record {
-	rec.Doubt = store.DoubtResolved
+	rec.Doubt = store.DoubtResolvedForRetry
 	rec.Retry = store.Retry{Restarts: 1}
 	rec.DecidedAt = noon.Add(time.Minute)
 	return rec

@@ -16,7 +16,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/internal/aws/ddbtable"
+	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -222,7 +222,7 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 				delete(it, c.attribute)
 			}
 			got, err := dynamo.Decode(rec.Key, it)
-			bad, ok := errors.AsType[*ddbtable.CorruptItemError](err)
+			bad, ok := errors.AsType[*ddbinspect.CorruptItemError](err)
 			if !ok || bad.Attribute != c.blamed {
 				t.Fatalf("got error %v, want an CorruptItemError about %s", err, c.blamed)
 			}

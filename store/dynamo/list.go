@@ -13,7 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/internal/aws/ddbtable"
+	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -45,7 +45,7 @@ func (s *Store) List(ctx context.Context, q store.Query) (found store.Page, err 
 	default:
 		found, err = s.scan(ctx, q)
 	}
-	if ddbtable.IsAccessDenied(err) { // No policy limits a listing to some keys, so this denial affects every tenant.
+	if ddbinspect.IsAccessDenied(err) { // No policy limits a listing to some keys, so this denial affects every tenant.
 		err = fmt.Errorf("%w: %w", store.ErrMisconfigured, err)
 	}
 	if err != nil {

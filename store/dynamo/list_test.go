@@ -14,8 +14,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/internal/aws/ddbtable"
-	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
+	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -113,7 +113,7 @@ func TestListingUnknownOutcomesReadsNoOtherRecord(t *testing.T) {
 
 // The filter expression and Finds say the same, to the millisecond; segments divide the table.
 func TestScanFindsWhatFindsSays(t *testing.T) {
-	basetest.SkipIfShort(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -208,7 +208,7 @@ func TestBrowseTellsOfWhatItCannotRead(t *testing.T) {
 	}
 	got := map[string]string{}
 	found, err := h.store.List(t.Context(), store.Query{Full: true, OnUnreadable: func(id string, err error) {
-		if item, ok := errors.AsType[*ddbtable.CorruptItemError](err); ok {
+		if item, ok := errors.AsType[*ddbinspect.CorruptItemError](err); ok {
 			got[id] = item.Attribute
 		}
 	}})

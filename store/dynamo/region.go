@@ -9,7 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/internal/aws/ddbtable"
+	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -115,7 +115,7 @@ func (s *Store) fetchRegionStatus(
 ) (regionWriteStatus, error) {
 	active, readErr := s.activeRegion(ctx)
 	switch {
-	case readErr != nil && !ddbtable.IsAccessDenied(readErr):
+	case readErr != nil && !ddbinspect.IsAccessDenied(readErr):
 		return regionWriteStatus{}, readErr
 	case active == s.client.Options().Region && active != "":
 		return regionWriteStatus{}, nil
@@ -125,7 +125,7 @@ func (s *Store) fetchRegionStatus(
 			"use a client for %[1]s, or fail over as docs/restore.md says", active)}, nil
 	}
 	t, err := describe(ctx)
-	noResponse := err != nil && !ddbtable.IsAccessDenied(err)
+	noResponse := err != nil && !ddbinspect.IsAccessDenied(err)
 	switch last := s.regionGuard.last.Load(); {
 	// A process that already writes may go on even if a replica was added, because new processes are rejected until a
 	// region is named. So a failed DescribeTable need not stop it. But a new process that is denied DescribeTable

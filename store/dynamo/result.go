@@ -7,7 +7,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/internal/aws/ddbtable"
+	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -119,7 +119,7 @@ func (d *itemDecoder) propagateError(name string, in *itemDecoder) (failed bool)
 	if in.err == nil {
 		return false
 	}
-	if e, ok := in.err.(*ddbtable.CorruptItemError); ok { //nolint:errorlint // made by noteBadAttribute, never wrapped
+	if e, ok := in.err.(*ddbinspect.CorruptItemError); ok { //nolint:errorlint // made by noteBadAttribute, never wrapped
 		d.noteBadAttribute(name+"."+e.Attribute, e.Problem)
 	} else if d.err == nil {
 		d.err = in.err

@@ -10,7 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/internal/aws/ddbtable"
+	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
 )
 
 // A Report says what [Setup] or [Store.Inspect] found and did.
@@ -53,8 +53,8 @@ func (s *Store) setup(ctx context.Context) (Report, error) {
 		return rep, err
 	}
 	ours := createTableInput("")
-	ourKeys := ddbtable.FormatKeySchema(ours.KeySchema, ours.AttributeDefinitions)
-	if ddbtable.FormatKeySchema(t.KeySchema, t.AttributeDefinitions) != ourKeys {
+	ourKeys := ddbinspect.FormatKeySchema(ours.KeySchema, ours.AttributeDefinitions)
+	if ddbinspect.FormatKeySchema(t.KeySchema, t.AttributeDefinitions) != ourKeys {
 		rep.Problems = checkTable(t)
 		return rep, nil // somebody else's table: nothing is added to it
 	}
@@ -98,7 +98,7 @@ func (s *Store) ensureIndex(ctx context.Context, t *types.TableDescription, rep 
 // some can describe it but not enable it.
 func (s *Store) ensureTTL(ctx context.Context, rep *Report) (supported bool, err error) {
 	d, err := s.describeTTL(ctx)
-	if ddbtable.IsUnsupported(err) {
+	if ddbinspect.IsUnsupported(err) {
 		return false, nil
 	}
 	if err != nil || !hasTTLStatus(d, types.TimeToLiveStatusDisabled) {
@@ -114,7 +114,7 @@ func (s *Store) ensureTTL(ctx context.Context, rep *Report) (supported bool, err
 		return err
 	})
 	switch {
-	case ddbtable.IsUnsupported(err):
+	case ddbinspect.IsUnsupported(err):
 		return false, nil
 	case err != nil:
 		return true, fmt.Errorf("switching TTL on: %w", err)
@@ -126,7 +126,7 @@ func (s *Store) ensureTTL(ctx context.Context, rep *Report) (supported bool, err
 
 // awaitTableActive waits for the table and its indexes.
 func (s *Store) awaitTableActive(ctx context.Context) (*types.TableDescription, error) {
-	return ddbtable.WaitUntilActive(ctx, s.describeTable, isTableReady)
+	return ddbinspect.WaitUntilActive(ctx, s.describeTable, isTableReady)
 }
 
 func isTableReady(t *types.TableDescription) bool {

@@ -15,7 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/smithy-go"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -120,7 +120,7 @@ func (s *Store) transact(ctx context.Context, in *dynamodb.TransactWriteItemsInp
 func tablesOf(writes []types.TransactWriteItem) []string {
 	var names []string
 	for _, w := range writes {
-		if table, _ := writeTarget(w); !slices.Contains(names, table) {
+		if table, _ := tableAndActionCount(w); !slices.Contains(names, table) {
 			names = append(names, table)
 		}
 	}
@@ -174,7 +174,7 @@ const (
 // sleepBackoff waits longer after each try. It returns false if ctx ends first.
 func sleepBackoff(ctx context.Context, try int) bool {
 	most := conflictBackoff << try
-	return retry.Sleep(ctx, most/4+retry.FullJitter(3*most/4))
+	return backoff.Sleep(ctx, most/4+backoff.FullJitter(3*most/4))
 }
 
 // validateApplicationWrites rejects writes that must not accompany a record,
@@ -196,7 +196,7 @@ func (s *Store) validateApplicationWrites(with []types.TransactWriteItem, own st
 }
 
 func (s *Store) validateApplicationWrite(w types.TransactWriteItem, own store.Key) error {
-	table, n := writeTarget(w)
+	table, n := tableAndActionCount(w)
 	switch {
 	case n != 1:
 		return fmt.Errorf("it has %d of Put, Update, Delete and ConditionCheck, it needs exactly one", n)
@@ -215,8 +215,8 @@ func (s *Store) validateApplicationWrite(w types.TransactWriteItem, own store.Ke
 	return nil
 }
 
-// writeTarget is the table of a write, and how many operations it has.
-func writeTarget(w types.TransactWriteItem) (table string, n int) {
+// tableAndActionCount is the table of a write, and how many operations it has.
+func tableAndActionCount(w types.TransactWriteItem) (table string, n int) {
 	add := func(name *string) {
 		table = aws.ToString(name)
 		n++

@@ -11,7 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/claimonce/claimonce/internal/stdext/lazylog"
+	"github.com/claimonce/claimonce/internal/stdext/inheritedlog"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/internal/clockskew"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
@@ -44,7 +44,9 @@ func New(pool *pgxpool.Pool) *Store {
 		return newMisconfiguredStore("the pool is nil")
 	}
 	table := &pgtable.Table{Pool: pool, Name: tableName}
-	return &Store{pool: pool, table: table, log: lazylog.New(), txSlots: make(chan struct{}, pool.Stat().MaxConns()-1)}
+	return &Store{
+		pool: pool, table: table, log: inheritedlog.New(), txSlots: make(chan struct{}, pool.Stat().MaxConns()-1),
+	}
 }
 
 const selectProblems = `
@@ -90,7 +92,7 @@ func (s *Store) checkWritable(ctx context.Context) error {
 func (s *Store) Describe() store.Capabilities {
 	return store.Capabilities{
 		Name: "PostgreSQL", List: s.List, Check: s.Check, ClockSkew: s.clockSkew.Estimate, Size: s.Size,
-		InheritLogger: lazylog.SetTargetFunc(s.log),
+		InheritLogger: inheritedlog.SetTargetFunc(s.log),
 	}
 }
 
@@ -128,7 +130,7 @@ func Database(url string) *Store {
 // newMisconfiguredStore returns a store whose calls all fail.
 func newMisconfiguredStore(why string) *Store {
 	table := &pgtable.Table{Name: tableName, ConfigErr: fmt.Errorf("%w: %s", store.ErrMisconfigured, why)}
-	return &Store{table: table, log: lazylog.New()}
+	return &Store{table: table, log: inheritedlog.New()}
 }
 
 // Close closes the pool that [Database] has made, and waits for its calls. A process that ends need not call it.

@@ -17,19 +17,19 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
-	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
+	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
+	"github.com/claimonce/claimonce/store/postgres/internal/testpool"
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
 func TestMigrationsAgreeWithTheCheck(t *testing.T) {
 	t.Parallel()
-	pooltest.MigrationSuite{
+	testpool.MigrationSuite{
 		Table: "claimonce_records", Files: postgres.Migrations(), Migrate: postgres.Migrate,
 		Check: func(ctx context.Context, pool *pgxpool.Pool) error { return postgres.New(pool).Check(ctx) },
 	}.Run(t)
@@ -38,7 +38,7 @@ func TestMigrationsAgreeWithTheCheck(t *testing.T) {
 func TestStoreClosesOnlyItsOwnPool(t *testing.T) {
 	t.Parallel()
 	url := pgtest.NewSchemaURL(t)
-	own, shared := postgres.Database(url), bankOn(t, pooltest.Connect(t, url)).store
+	own, shared := postgres.Database(url), bankOn(t, testpool.Connect(t, url)).store
 	wantErr(t, own.Check(t.Context()), nil)
 	own.Close()
 	shared.Close()
@@ -57,7 +57,7 @@ func TestCheckSaysWhatToFix(t *testing.T) {
 		`SET default_transaction_read_only = on`:     "connect to the primary",
 		`SET ROLE pg_read_all_data`:                  "grant SELECT, INSERT and UPDATE",
 	} {
-		mistaken := pooltest.Connect(t, newBank(t).pool.Config().ConnString(), func(cfg *pgxpool.Config) {
+		mistaken := testpool.Connect(t, newBank(t).pool.Config().ConnString(), func(cfg *pgxpool.Config) {
 			cfg.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error { return errOf(conn.Exec(ctx, mistake)) }
 		})
 		err := postgres.New(mistaken).Check(t.Context())
@@ -117,7 +117,7 @@ func TestStoreKeepsTheContract(t *testing.T) {
 }
 
 func TestStoreKeepsTheContractWhenCommitsAreLost(t *testing.T) {
-	basetest.SkipIfShort(t)
+	testenv.SkipIfShort(t)
 	p := &proxy{marker: aRecord, faults: []fault{3: loseResponse, 10: loseRequest}}
 	b := newBank(t, p.install)
 	storetest.Run(t, storetest.Harness{
@@ -148,14 +148,14 @@ func (r repeating) CompareAndSwap(
 
 // If one of its processes is killed, PostgreSQL ends all others and recovers from its log. So the test runs alone.
 func TestEachEntryIsBookedOnceWhenTheServerCrashes(t *testing.T) {
-	basetest.SkipIfShort(t)
+	testenv.SkipIfShort(t)
 	onBothDrivers(t, func(t *testing.T, book booker) {
 		b := newBank(t)
 		// Three COMMITs kill their own process. A folder remembers each, because the database will not.
 		b.atCommit(t, `IF NEW.key IN ('10', '30', '50') THEN EXECUTE format(
 			$q$COPY (SELECT WHERE false) TO PROGRAM '! mkdir ../%s.%s || kill -9 %s'$q$,
 			current_schema, NEW.key, pg_backend_pid()); END IF`)
-		b.bookEach(t, 60, book(b, succeed), func(error) bool { return retry.Sleep(t.Context(), time.Second/4) })
+		b.bookEach(t, 60, book(b, succeed), func(error) bool { return backoff.Sleep(t.Context(), time.Second/4) })
 		const crashes = `SELECT count(*) FROM pg_ls_dir('..') AS name WHERE starts_with(name, current_schema)`
 		if got := pgtest.QueryValue[int](t, b.pool, crashes); got != 3 {
 			t.Errorf("got %d crashes, want 3", got)
@@ -164,13 +164,13 @@ func TestEachEntryIsBookedOnceWhenTheServerCrashes(t *testing.T) {
 }
 
 func TestStoreKeepsTheContractBehindPgBouncer(t *testing.T) {
-	basetest.SkipIfShort(t)
-	b := bankOn(t, pooltest.Connect(t, pgtest.PgBouncerURL(t)))
+	testenv.SkipIfShort(t)
+	b := bankOn(t, testpool.Connect(t, pgtest.PgBouncerURL(t)))
 	storetest.Run(t, storetest.Harness{Open: func() (store.Store, error) { return b.store, nil }})
 }
 
 func TestLostCommitsBehindPgBouncer(t *testing.T) {
-	basetest.SkipIfShort(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	booksOnceWhenCommitsAreLost(t, pgtest.PgBouncerURL)
 }

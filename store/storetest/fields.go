@@ -60,7 +60,7 @@ func testStatesRoundTrip(p *ruleTester) {
 		rec.Recovery.Mode = mode
 		p.roundTrip(mode.String(), hs, rec)
 	}
-	for _, doubt := range []store.Doubt{store.DoubtOpen, store.DoubtResolved} {
+	for _, doubt := range []store.Doubt{store.DoubtOpen, store.DoubtResolvedForRetry} {
 		rec := successorRecord(claimedRecord(newKey()))
 		rec.Doubt = doubt
 		p.roundTrip("Doubt is "+string(doubt), hs, rec)

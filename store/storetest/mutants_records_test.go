@@ -41,7 +41,7 @@ func fieldMutants() map[string]breakage {
 			}
 		}),
 		"a resolved doubt is stored as none": storing("states", func(rec *store.Record) {
-			if rec.Doubt == store.DoubtResolved {
+			if rec.Doubt == store.DoubtResolvedForRetry {
 				rec.Doubt = store.DoubtNone
 			}
 		}),

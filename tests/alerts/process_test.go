@@ -24,7 +24,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/ops/telemetry"
 )
 
@@ -132,7 +132,7 @@ func (h *harness) startFunction(ctx context.Context, p *process) {
 	p.running.Go(func() {
 		q, _ := h.broker.(*sqsQueue)
 		var reconcileAt time.Time
-		for retry.Sleep(ctx, time.Second) {
+		for backoff.Sleep(ctx, time.Second) {
 			if !time.Now().Before(reconcileAt) {
 				reconcileAt = time.Now().Add(5 * time.Minute)
 				invoke(json.RawMessage(`{"source":"aws.events","detail-type":"Scheduled Event"}`))

@@ -14,7 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
@@ -152,7 +152,7 @@ func (s *testbed) produce(ctx context.Context, p *producer) error {
 		due := int(float64(s.operations) * now.Sub(began).Seconds() / s.duration.Seconds())
 		goal := min(made+operationsPerSend, s.operations)
 		if due < goal || queue > maxQueued || topic > maxUncommitted {
-			if !retry.Sleep(ctx, 100*time.Millisecond) {
+			if !backoff.Sleep(ctx, 100*time.Millisecond) {
 				return context.Cause(ctx)
 			}
 			continue
@@ -185,7 +185,7 @@ func (s *testbed) awaitAllWorkDone(ctx context.Context) error {
 				return nil
 			}
 		}
-		if !retry.Sleep(ctx, time.Second) {
+		if !backoff.Sleep(ctx, time.Second) {
 			return context.Cause(ctx)
 		}
 	}
@@ -202,7 +202,7 @@ func (s *testbed) awaitAllWorkDone(ctx context.Context) error {
 //
 // This operator knows the customer's account, and terminates such operations, so that they never run again.
 func simulateOperator(ctx context.Context, client *dedupe.Client, heard *workerReports) {
-	for retry.Sleep(ctx, 5*time.Second) {
+	for backoff.Sleep(ctx, 5*time.Second) {
 		for page, first := "", true; first || page != ""; first = false {
 			list, err := engine.FromClient(client).List(ctx, store.Query{Attention: true, Cursor: page, Limit: 100})
 			if err != nil {

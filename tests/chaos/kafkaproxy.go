@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
 // A kafkaProxy cuts connections to Kafka. Before half of the cuts it drops the broker's responses for a while,
@@ -99,7 +99,7 @@ func (c *proxiedKafkaConn) Write(b []byte) (int, error) {
 
 // cutConnections keeps cutting connections until ctx ends.
 func (p *kafkaProxy) cutConnections(ctx context.Context, rng *rand.Rand) {
-	for retry.Sleep(ctx, time.Duration(500+rng.IntN(3000))*time.Millisecond) {
+	for backoff.Sleep(ctx, time.Duration(500+rng.IntN(3000))*time.Millisecond) {
 		which := rng.Float64()
 		mute := rng.IntN(2) == 0
 		p.mu.Lock()
@@ -117,7 +117,7 @@ func (p *kafkaProxy) cutConnections(ctx context.Context, rng *rand.Rand) {
 			w.mu.Lock()
 			w.dropResponses = true
 			w.mu.Unlock()
-			retry.Sleep(ctx, 300*time.Millisecond)
+			backoff.Sleep(ctx, 300*time.Millisecond)
 		}
 		w.close()
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -243,7 +243,7 @@ func (p *producer) sendBatch(ctx context.Context, batch []types.SendMessageBatch
 		out, err := p.sqs.SendMessageBatch(ctx, &awssqs.SendMessageBatchInput{QueueUrl: &p.queue, Entries: batch})
 		if err != nil {
 			p.countRetries(1)
-			retry.Sleep(ctx, 100*time.Millisecond)
+			backoff.Sleep(ctx, 100*time.Millisecond)
 			continue
 		}
 		rejected := map[string]bool{}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/store"
@@ -247,6 +247,6 @@ func (c statementChecker) injectFalseNegativeLookup(ctx context.Context, key ded
 	if err != nil || rec.State != store.StateUnknown {
 		return errors.Join(err, fmt.Errorf("the record is %s, not unknown", rec.State))
 	}
-	retry.Sleep(ctx, time.Until(rec.NextLookupAt(bankHold+maxClockSkew+time.Second)))
+	backoff.Sleep(ctx, time.Until(rec.NextLookupAt(bankHold+maxClockSkew+time.Second)))
 	return c.deliverRefund(ctx, key, c.pay)
 }

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 )
 
@@ -107,7 +107,7 @@ func (s *workerSupervisor) watchAndRestart(p *workerProcess) {
 
 // disrupt kills, pauses or stops processes until ctx ends.
 func (s *workerSupervisor) disrupt(ctx context.Context, rng *rand.Rand, mean, longest time.Duration) {
-	for retry.Sleep(ctx, time.Duration(rng.Int64N(int64(2*mean)))) {
+	for backoff.Sleep(ctx, time.Duration(rng.Int64N(int64(2*mean)))) {
 		slot := rng.IntN(len(s.processes))
 		roll := rng.IntN(rolls)
 		pause := minPause + time.Duration(rng.Int64N(int64(longest-minPause)))

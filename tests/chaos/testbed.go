@@ -23,9 +23,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
-	"github.com/claimonce/claimonce/internal/testkit/fixture"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/testkit/subprocess"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -88,7 +88,7 @@ func (s *testbed) open(ctx context.Context) (err error) {
 		s.options.dynamo = l.URL()
 	}
 	s.messages = awssqs.NewFromConfig(awsConfig(s.options.sqs))
-	s.queue, _, err = fixture.MakeQueues(ctx, s.messages, s.name, s.name+"-replies")
+	s.queue, _, err = testsetup.MakeQueues(ctx, s.messages, s.name, s.name+"-replies")
 	if err != nil {
 		return err
 	}
@@ -194,7 +194,7 @@ func (s *testbed) makeTopics(ctx context.Context) error {
 				break
 			}
 			// A node that has just started rejects the replication factor.
-			if !errors.Is(err, kerr.InvalidReplicationFactor) || !retry.Sleep(ctx, time.Second) {
+			if !errors.Is(err, kerr.InvalidReplicationFactor) || !backoff.Sleep(ctx, time.Second) {
 				return err
 			}
 		}

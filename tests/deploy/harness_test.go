@@ -24,7 +24,7 @@ import (
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/aws/aws-sdk-go-v2/config"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
 const (
@@ -180,7 +180,7 @@ func (d *deployment) awaitCall(t *testing.T, user, action, on string) {
 
 func until(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	for began := time.Now(); !done(); retry.Sleep(t.Context(), 200*time.Millisecond) {
+	for began := time.Now(); !done(); backoff.Sleep(t.Context(), 200*time.Millisecond) {
 		if t.Failed() || time.Since(began) > 2*time.Minute {
 			t.Fatalf("waited in vain for: %s", what)
 		}

@@ -22,9 +22,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
-	"github.com/claimonce/claimonce/internal/testkit/fixture"
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 	"github.com/claimonce/claimonce/internal/testkit/subprocess"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -91,21 +91,21 @@ func (p place) newHarness(t *testing.T, r row) *harness {
 	w.records, w.own = "records-"+id, "own-"+id
 	w.messages, w.tables = awssqs.NewFromConfig(p.config(p.sqs)), dynamodb.NewFromConfig(p.config(p.dynamo))
 	var err error
-	w.queue, w.replies, err = fixture.MakeQueues(t.Context(), w.messages, "work-"+id, "replies-"+id)
+	w.queue, w.replies, err = testsetup.MakeQueues(t.Context(), w.messages, "work-"+id, "replies-"+id)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := dynamo.Setup(t.Context(), w.tables, w.records); err != nil {
 		t.Fatal(err)
 	}
-	if err := fixture.CreateApplicationTable(t.Context(), w.tables, w.own); err != nil {
+	if err := testsetup.CreateApplicationTable(t.Context(), w.tables, w.own); err != nil {
 		t.Fatal(err)
 	}
 	w.store, err = dynamo.New(w.tables, w.records, dynamo.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.dedupe, err = dedupe.NewClient(w.store, fixture.ShortenLease(dedupe.Config{}))
+	w.dedupe, err = dedupe.NewClient(w.store, testsetup.ShortenLease(dedupe.Config{}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +174,7 @@ func (h *harness) dies(ctx context.Context, t *testing.T, at string) {
 func (h *harness) survivor(t *testing.T) (end func()) {
 	t.Helper()
 	worker := h.startWorker(t, "")
-	if line, err := worker.ReadLine(); err != nil || line != fixture.RunningLine {
+	if line, err := worker.ReadLine(); err != nil || line != testsetup.RunningLine {
 		t.Fatalf("the worker does not run: it says %q, %v", line, err)
 	}
 	return func() {

@@ -18,7 +18,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
-	"github.com/claimonce/claimonce/internal/testkit/fixture"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -67,8 +67,8 @@ func (h *harness) send(ctx context.Context, t *testing.T) {
 		reference += "-declined"
 	}
 	body := fmt.Sprintf(`{"reference":%q,"account":"acc-1","amount":"12.50","currency":"EUR"}`, reference)
-	if err := fixture.SendAsProducer(ctx, h.messages, h.queue,
-		fixture.ProducerMessage{Key: key, Body: body}); err != nil {
+	if err := testsetup.SendAsProducer(ctx, h.messages, h.queue,
+		testsetup.ProducerMessage{Key: key, Body: body}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -30,8 +30,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/internal/aws/sqsclient"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -103,7 +103,7 @@ func (h *harness) createQueue(name string, attributes map[string]string) (url, a
 	}
 	in := &sqs.CreateQueueInput{QueueName: &name, Attributes: attributes}
 	url = *must(h.queues.CreateQueue(h.Context(), in)).QueueUrl
-	return url, must(sqsclient.GetAttributes(h.Context(), h.queues, url))["QueueArn"]
+	return url, must(sqsconfig.GetAttributes(h.Context(), h.queues, url))["QueueArn"]
 }
 
 // bootstrap is the function's program. The shell becomes the example, so $$ is the example's process id.
@@ -140,7 +140,7 @@ func (h *harness) receive(url string) []types.Message {
 }
 
 func (h *harness) isEmpty() bool {
-	a := must(sqsclient.GetAttributes(h.Context(), h.queues, h.url))
+	a := must(sqsconfig.GetAttributes(h.Context(), h.queues, h.url))
 	return a.Int("ApproximateNumberOfMessages")+a.Int("ApproximateNumberOfMessagesNotVisible") == 0
 }
 
@@ -163,7 +163,7 @@ func (h *harness) until(what string, done func() bool) {
 		if time.Since(began) > 3*time.Minute {
 			h.Fatalf("waited in vain for %s; the bank has paid %q", what, h.bank.paid())
 		}
-		retry.Sleep(h.Context(), 500*time.Millisecond)
+		backoff.Sleep(h.Context(), 500*time.Millisecond)
 	}
 	h.Logf("waited %v for %s", time.Since(began).Round(time.Second), what)
 }

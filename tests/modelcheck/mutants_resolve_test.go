@@ -182,7 +182,7 @@ func giveUpMutants() []mutant {
 			name: "a handler gives up after its own timeout", breaks: modelcheck.NoFalseNothing,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys,
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
-				if givesUp(ev) && d.Write && !rec.MayHaveEffect() {
+				if givesUp(ev) && d.Write && !rec.MayHaveUnrecordedEffect() {
 					d.Next.State = store.StateFailed
 				}
 			},

@@ -264,6 +264,6 @@ func (s *simulation) checkPayout(d demand, rec store.Record) {
 	bad(rec.State == store.StateFailed && len(holds) > 0, "failed after a hold")
 	bad(rec.State == store.StateCompleted && len(holds) > 0 && s.result(rec).Hold != holds[0].id,
 		"completed with another hold than its own")
-	bad(rec.State == store.StateRetryable && len(holds) > 0 && !rec.MayHaveEffect() && !rec.Partial(),
+	bad(rec.State == store.StateRetryable && len(holds) > 0 && !rec.MayHaveUnrecordedEffect() && !rec.Partial(),
 		"says that nothing happened")
 }

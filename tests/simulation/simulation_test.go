@@ -19,7 +19,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
-	"github.com/claimonce/claimonce/internal/testkit/fixture"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -120,7 +120,7 @@ func newSimulation(t *testing.T, seed uint64, r row, plant planted) *simulation 
 	if _, err := dynamo.Setup(t.Context(), client, recordTable); err != nil {
 		t.Fatal(err)
 	}
-	if err := fixture.CreateApplicationTable(t.Context(), client, paymentTable); err != nil {
+	if err := testsetup.CreateApplicationTable(t.Context(), client, paymentTable); err != nil {
 		t.Fatal(err)
 	}
 	s.records, err = dynamo.New(client, recordTable, dynamo.Config{})

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/fixture"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -31,8 +31,8 @@ func TestEveryCrashRepeatsOnlyAWriteOutsideTheTransaction(t *testing.T) {
 	_, setupErr := dynamo.Setup(t.Context(), client, "records")
 	records, err := dynamo.New(client, "records", dynamo.Config{})
 	if err := errors.Join(setupErr, err,
-		fixture.CreateApplicationTable(t.Context(), client, "inside"),
-		fixture.CreateApplicationTable(t.Context(), client, "outside")); err != nil {
+		testsetup.CreateApplicationTable(t.Context(), client, "inside"),
+		testsetup.CreateApplicationTable(t.Context(), client, "outside")); err != nil {
 		t.Fatal(err)
 	}
 	cfg := consumer.Config{

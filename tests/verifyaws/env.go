@@ -19,7 +19,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/smithy-go"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
 // awsEnv holds a run's clients and the names of everything it created. It is safe for concurrent use.
@@ -76,7 +76,7 @@ func (e *awsEnv) createdResources() (queues, tables []string) {
 
 // sleepContext waits. It reports an error if ctx ended first.
 func sleepContext(ctx context.Context, d time.Duration) error {
-	if !retry.Sleep(ctx, d) {
+	if !backoff.Sleep(ctx, d) {
 		return context.Cause(ctx)
 	}
 	return nil

@@ -5,8 +5,8 @@
 
 ecosystem_awsfacts() {
   local port ours
-  check 'verifyaws and awsserve build' \
-    go build -o "$RUN_DIR/" ./tests/verifyaws ./localstack/awstest/internal/awsserve || return
+  check 'verifyaws and awstestd build' \
+    go build -o "$RUN_DIR/" ./tests/verifyaws ./localstack/awstest/internal/cmd/awstestd || return
   port=$(free_port)
   ours=http://127.0.0.1:$port
   if check 'start awstest' start_awstest "$port"; then
@@ -44,7 +44,7 @@ facts_of_dynalite() { # AWSTEST MOTO DYNALITE
 }
 
 start_awstest() { # PORT
-  start_server awstest "$1" "http://127.0.0.1:$1/_localstack/health" "$RUN_DIR/awsserve" -addr "127.0.0.1:$1"
+  start_server awstest "$1" "http://127.0.0.1:$1/_localstack/health" "$RUN_DIR/awstestd" -addr "127.0.0.1:$1"
 }
 
 # differential sends the same random calls to awstest and to other servers.

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
 )
 
 // A Transport retries requests that have an Idempotency-Key or X-Idempotency-Key header.
@@ -117,7 +117,7 @@ func (t *Transport) sendWithRetries(req *http.Request, body []byte) (*http.Respo
 	for n := 1; ; n++ {
 		a := t.sendOnce(req, body)
 		v = a.decideRetry(v.outcomeUnknown)
-		jitter := retry.FullJitter(retry.ExponentialDelay(t.Backoff, t.MaxBackoff, n-1))
+		jitter := backoff.FullJitter(backoff.ExponentialDelay(t.Backoff, t.MaxBackoff, n-1))
 		if v.retry && n < t.MaxAttempts && t.waitBeforeRetry(ctx, a.retryAfter(), jitter) {
 			a.close()
 			continue
@@ -136,7 +136,7 @@ func (t *Transport) waitBeforeRetry(ctx context.Context, retryAfter, jitter time
 		return false
 	}
 	// The jitter comes on top, or all clients that got the same Retry-After would return together.
-	return retry.Sleep(ctx, retryAfter+jitter)
+	return backoff.Sleep(ctx, retryAfter+jitter)
 }
 
 // ErrUnknown means that the request may or may not have taken effect. Every [UnknownError] wraps it.

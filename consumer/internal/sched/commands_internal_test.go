@@ -49,7 +49,7 @@ func (h *harness) do(verb string, a arguments) {
 		h.configure(a.config())
 	case "add":
 		for _, name := range a.names {
-			scope := FailureScope{Operation: a.text["operation"], Tenant: tenantOf(name)}
+			scope := OperationTenantScope{Operation: a.text["operation"], Tenant: tenantOf(name)}
 			h.add(&Entry{
 				UserData: name, Scope: scope, ReceiveCount: a.number("receives", 1), Size: a.number("size", 1),
 			},

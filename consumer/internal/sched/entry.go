@@ -32,10 +32,10 @@ func (s EntryState) isRunningOrHung() bool { return s == Running || s == Hung }
 // An Entry is what the scheduler knows of one delivery. Set the exported fields before [Scheduler.Add].
 // Only the scheduler changes the others.
 type Entry struct {
-	Scope        FailureScope // its operation and tenant
-	Size         int          // in bytes
-	ReceiveCount int          // how often the broker has delivered the message, or 0 if it does not count
-	UserData     any          // for the caller
+	Scope        OperationTenantScope // its operation and tenant
+	Size         int                  // in bytes
+	ReceiveCount int                  // how often the broker has delivered the message, or 0 if it does not count
+	UserData     any                  // for the caller
 
 	state      EntryState
 	stateSince time.Time        // when it entered its state

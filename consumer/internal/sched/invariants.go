@@ -60,7 +60,7 @@ func (c *invariantChecker) assert(invariant int, holds bool, format string, args
 func (c *invariantChecker) checkCounts(s *Scheduler) {
 	var byState [numStates]int
 	var byPool [numPools]MessageCountAndBytes
-	held := map[FailureScope]int{}
+	held := map[OperationTenantScope]int{}
 	// An operation limits its running handlers (jobs), and the entries that an outage has left half done (partial).
 	partial, jobs := map[string]int{}, map[string]int{} // by operation
 	for i, e := range s.entries {

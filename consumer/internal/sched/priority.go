@@ -154,9 +154,9 @@ func comparePriority(a, b *readyQueue, now time.Time) int {
 	return cmp.Or(
 		cmp.Compare(a.scope.runningCount(), b.scope.runningCount()), // The scope with fewer slots goes first.
 		// Then the ready queue that is further below its share.
-		cmp.Compare(a.running*a.slotWeight(), b.running*b.slotWeight()),
-		compareWaits(a, b, now),                     // Then the ready queue that has waited longer.
-		cmp.Compare(a.slotWeight(), b.slotWeight()), // Then first tries.
+		cmp.Compare(a.running*a.retryPenaltyFactor(), b.running*b.retryPenaltyFactor()),
+		compareWaits(a, b, now), // Then the ready queue that has waited longer.
+		cmp.Compare(a.retryPenaltyFactor(), b.retryPenaltyFactor()), // Then first tries.
 		// Then the ready queue that was activated first.
 		cmp.Compare(a.pushSeq, b.pushSeq),
 	)
@@ -164,8 +164,8 @@ func comparePriority(a, b *readyQueue, now time.Time) int {
 
 func (s *failureScopeState) runningCount() int { return s.firstTries.running + s.retries.running }
 
-// slotWeight is how much one slot of the ready queue counts.
-func (q *readyQueue) slotWeight() int {
+// retryPenaltyFactor is how much one slot of the ready queue counts.
+func (q *readyQueue) retryPenaltyFactor() int {
 	if q.isRetryQueue() {
 		return firstTriesPerRetry
 	}
@@ -183,7 +183,7 @@ func compareWaits(a, b *readyQueue, now time.Time) int {
 // weightedWait is the time since the ready queue's last start.
 // It passes more slowly for retries, in proportion to their share.
 func (q *readyQueue) weightedWait(now time.Time) time.Duration {
-	return now.Sub(q.intervalStart) / time.Duration(q.slotWeight())
+	return now.Sub(q.intervalStart) / time.Duration(q.retryPenaltyFactor())
 }
 
 // An operationLimits has the limits that hold for all of its tenants together. A limit of zero means none.
@@ -195,7 +195,7 @@ type operationLimits struct {
 	firstTries, retries      readyQueueHeap
 }
 
-func (s *Scheduler) operationLimitsOf(c FailureScope) *operationLimits {
+func (s *Scheduler) operationLimitsOf(c OperationTenantScope) *operationLimits {
 	o := s.operations[c.Operation]
 	if o == nil {
 		o = &operationLimits{maxJobs: s.cfg.SlotsByOperation[c.Operation], maxPartial: s.cfg.MaxPartial}

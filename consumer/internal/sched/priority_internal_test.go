@@ -13,10 +13,10 @@ func TestQuickTenantKeepsItsSlotAmongManySlowOnes(t *testing.T) {
 	const slow, quickJobs = 40, 50
 	s, now := New(Config{Slots: slow + 1, MultiTenant: true}), time.Unix(0, 0)
 	for i := range 3 * slow {
-		addReady(s, &Entry{Scope: FailureScope{Tenant: strconv.Itoa(i % slow)}}, now)
+		addReady(s, &Entry{Scope: OperationTenantScope{Tenant: strconv.Itoa(i % slow)}}, now)
 	}
 	for range quickJobs {
-		addReady(s, &Entry{Scope: FailureScope{Tenant: "quick"}}, now)
+		addReady(s, &Entry{Scope: OperationTenantScope{Tenant: "quick"}}, now)
 	}
 	for range slow {
 		s.StartNext(now)
@@ -36,7 +36,7 @@ func TestStartPicksTheBestOfAllLines(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 0))
 	s, now := New(Config{Slots: 150, SlotsByOperation: map[string]int{"0": 20}}), time.Unix(0, 0)
 	for range 1000 {
-		scope := FailureScope{Operation: strconv.Itoa(rng.IntN(2)), Tenant: strconv.Itoa(rng.IntN(50))}
+		scope := OperationTenantScope{Operation: strconv.Itoa(rng.IntN(2)), Tenant: strconv.Itoa(rng.IntN(50))}
 		addReady(s, &Entry{Scope: scope, ReceiveCount: 1 + rng.IntN(2)}, now)
 	}
 	var running []*Entry

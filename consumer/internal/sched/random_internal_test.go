@@ -6,14 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/testenv"
 )
 
 // The harness checks the invariants after every event. This test adds two things that take time to show: the limit of
 // partially completed entries holds, and every entry ends once the troubles are over.
 func TestRandomEventsKeepTheInvariants(t *testing.T) {
 	t.Parallel()
-	for seed := range basetest.Seeds(t, 100) {
+	for seed := range testenv.Seeds(t, 100) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			c := chaos{harness: harness{t: t}, rng: rand.New(rand.NewPCG(seed, 0))}
@@ -64,7 +64,7 @@ func (c *chaos) event(n int) {
 			c.lose(oneOf(c, c.s.entries...))
 		}
 	default:
-		scope := FailureScope{Operation: oneOf(c, "pay", "mail"), Tenant: oneOf(c, "a", "b", "c")}
+		scope := OperationTenantScope{Operation: oneOf(c, "pay", "mail"), Tenant: oneOf(c, "a", "b", "c")}
 		e := &Entry{UserData: n, Scope: scope, ReceiveCount: oneOf(c, 0, 1, 1, 2, 30, 99), Size: oneOf(c, 1, 10)}
 		c.add(e, oneOf(c, "", "", "g", "h"))
 	}

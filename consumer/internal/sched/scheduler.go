@@ -58,7 +58,7 @@ type Scheduler struct {
 	countByState [numStates]int                 // counts entries by state
 	usageByPool  [numPools]MessageCountAndBytes // counts entries by pool
 
-	scopes     map[FailureScope]*failureScopeState
+	scopes     map[OperationTenantScope]*failureScopeState
 	operations map[string]*operationLimits
 
 	heaps       []*readyQueueHeap // the ready queues that may be able to start an entry
@@ -84,7 +84,7 @@ func New(cfg Config) *Scheduler {
 	return &Scheduler{
 		cfg:        cfg,
 		rng:        rand.New(rand.NewPCG(cfg.Seed, 0)), //nolint:gosec // It spreads retries, and guards nothing.
-		scopes:     map[FailureScope]*failureScopeState{},
+		scopes:     map[OperationTenantScope]*failureScopeState{},
 		operations: map[string]*operationLimits{},
 	}
 }
@@ -263,7 +263,7 @@ func (s *Scheduler) NextWakeTime() time.Time { return s.wakeAt }
 func (s *Scheduler) CountInState(state EntryState) int { return s.countByState[state] }
 
 // HasScope reports whether the scope has an entry.
-func (s *Scheduler) HasScope(c FailureScope) bool { return s.scopes[c] != nil }
+func (s *Scheduler) HasScope(c OperationTenantScope) bool { return s.scopes[c] != nil }
 
 // setState is the only place that changes a state, so the counts and the ready queues follow it.
 func (s *Scheduler) setState(e *Entry, to EntryState, now time.Time) {

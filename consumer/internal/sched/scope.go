@@ -12,14 +12,14 @@ import (
 // stop counting against the worker's receive limit. A try is "unavailable" if the provider or the store is down, and
 // the worker keeps the entry to retry it. It has "failed" if the handler's error sends the message back to the broker.
 
-// A FailureScope names the messages that probably fail together.
-type FailureScope struct{ Operation, Tenant string }
+// An OperationTenantScope names the messages that probably fail together.
+type OperationTenantScope struct{ Operation, Tenant string }
 
 // A failureScopeState exists while the worker holds one of its messages. A scope that returns starts with full credit.
 //
 // It has two ready queues, because retries fail more often than new work does, and must not slow it down.
 type failureScopeState struct {
-	name                FailureScope
+	name                OperationTenantScope
 	operation           *operationLimits
 	firstTries, retries readyQueue
 	entryCount          int    // its entries, in any state

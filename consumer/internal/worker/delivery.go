@@ -33,7 +33,7 @@ type Delivery struct {
 	// Only [Processor].NewJob may set it.
 	Key string
 	// Scope keeps the failures of some messages from slowing down the others. Only [Processor].NewJob may set it.
-	Scope sched.FailureScope
+	Scope sched.OperationTenantScope
 
 	// These do not change after Worker.acceptMessages.
 	w                *Worker

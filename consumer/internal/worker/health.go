@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/internal/sched"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -25,7 +25,7 @@ type Health struct {
 	Stalled     error
 
 	Stats // of all operations together
-	// Operations has the stats of each [sched.FailureScope].Operation.
+	// Operations has the stats of each [sched.OperationTenantScope].Operation.
 	// One without messages and failures may be missing.
 	Operations map[string]Stats
 }
@@ -57,11 +57,11 @@ func (s *Stats) add(more Stats) {
 	s.BlockedGroups += more.BlockedGroups
 	s.ExtendFailures += more.ExtendFailures
 	s.SettleFailures += more.SettleFailures
-	s.RunningSince = retry.Earliest(s.RunningSince, more.RunningSince)
-	s.FailingSince = retry.Earliest(s.FailingSince, more.FailingSince)
+	s.RunningSince = ctxdeadline.Earliest(s.RunningSince, more.RunningSince)
+	s.FailingSince = ctxdeadline.Earliest(s.FailingSince, more.FailingSince)
 	s.FailingWidely = s.FailingWidely || more.FailingWidely
-	s.SlowedSince = retry.Earliest(s.SlowedSince, more.SlowedSince)
-	s.BlockedSince = retry.Earliest(s.BlockedSince, more.BlockedSince)
+	s.SlowedSince = ctxdeadline.Earliest(s.SlowedSince, more.SlowedSince)
+	s.BlockedSince = ctxdeadline.Earliest(s.BlockedSince, more.BlockedSince)
 	if s.ProviderErr == nil {
 		s.ProviderErr = more.ProviderErr
 	}

@@ -27,7 +27,7 @@ func (w *Worker) advanceLaneLocked(l *lane, now time.Time) {
 	l.headSince = now
 	switch {
 	case head == nil:
-		l.flushLingeringAcks()
+		l.flushBatchedAcks()
 	// The head was received while an earlier message of its lane was being nacked, so it may have overtaken that one.
 	case early:
 		head.skipped = true
@@ -59,7 +59,7 @@ func (w *Worker) decideAckLingerLocked(d *Delivery, now time.Time) {
 func (w *Worker) leaveLaneLocked(d *Delivery, now time.Time) {
 	l := d.lane
 	if l.lingerUntil == nil {
-		ctx, cancel := context.WithCancel(w.stopCtx) // flushLingeringAcks cancels it.
+		ctx, cancel := context.WithCancel(w.stopCtx) // flushBatchedAcks cancels it.
 		l.lingerUntil = ctx.Done()
 		l.flushAcks = cancel
 	}
@@ -70,10 +70,10 @@ func (w *Worker) leaveLaneLocked(d *Delivery, now time.Time) {
 	w.advanceLaneLocked(l, now)
 }
 
-// flushLingeringAcks sends the remaining acks of an empty lane,
+// flushBatchedAcks sends the remaining acks of an empty lane,
 // because the broker holds its group back until it has them.
 // Usually the lane's last ack has taken them along, but a nack does not.
-func (l *lane) flushLingeringAcks() {
+func (l *lane) flushBatchedAcks() {
 	if l.lingerUntil != nil {
 		l.flushAcks()
 		l.lingerUntil = nil

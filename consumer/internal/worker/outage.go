@@ -20,7 +20,7 @@ type outageMonitor struct {
 	// awaitingRedelivery has the scopes (operation and tenant) of failing messages that were just nacked, so that
 	// another worker can try. Their outages last until the given time even without a message. Otherwise each such nack
 	// would restart the alerts.
-	awaitingRedelivery map[sched.FailureScope]time.Time
+	awaitingRedelivery map[sched.OperationTenantScope]time.Time
 }
 
 // redeliveryGrace is long enough for the message's next worker to announce the outage, and for a metrics scrape.
@@ -92,7 +92,7 @@ func (w *Worker) updateOutagesAfterRunLocked(d *Delivery, outcome sched.RunOutco
 
 // logSlowdownLocked logs when the scheduler starts or stops running an operation's messages one at a time. It does that
 // while most outcomes are unknown, because each further one is work for an operator.
-func (w *Worker) logSlowdownLocked(c sched.FailureScope, now time.Time) {
+func (w *Worker) logSlowdownLocked(c sched.OperationTenantScope, now time.Time) {
 	t := w.failuresByOperation[c.Operation]
 	if t == nil {
 		return
@@ -153,7 +153,7 @@ func (w *Worker) recordProviderOutageLocked(d *Delivery, now time.Time) {
 }
 
 // routeLogArgs names a scope's operation in a log line. With only one operation, the logger names it already.
-func (w *Worker) routeLogArgs(c sched.FailureScope) []any {
+func (w *Worker) routeLogArgs(c sched.OperationTenantScope) []any {
 	if !w.cfg.MultiOperation {
 		return nil
 	}
@@ -161,7 +161,7 @@ func (w *Worker) routeLogArgs(c sched.FailureScope) []any {
 }
 
 // endEmptyOutagesLocked ends the outages that have no message left, because nothing could show that they are over.
-func (w *Worker) endEmptyOutagesLocked(c sched.FailureScope) {
+func (w *Worker) endEmptyOutagesLocked(c sched.OperationTenantScope) {
 	// A scope has no message left if the worker neither holds one (HasScope) nor expects one back.
 	_, expected := w.awaitingRedelivery[c]
 	if t := w.failuresByOperation[c.Operation]; t != nil && t.providerOutage.err != nil && !expected &&
@@ -184,7 +184,7 @@ func (w *Worker) expireOutagesLocked(now time.Time) {
 }
 
 // endScopeOutageLocked is for a scope that has succeeded, or has no message left. t belongs to its operation.
-func (w *Worker) endScopeOutageLocked(t *operationFailures, c sched.FailureScope) {
+func (w *Worker) endScopeOutageLocked(t *operationFailures, c sched.OperationTenantScope) {
 	if t.providerOutage.err == nil {
 		return
 	}

@@ -5,15 +5,15 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 )
 
 // pingStoreUntilUp runs after a call to the store has failed. While its pings fail too, the worker receives and starts
 // no messages, because it could not claim their keys. A provider has no such loop: only a real message can test it.
 func (w *Worker) pingStoreUntilUp(stop context.Context) {
-	backoff := retry.Backoff{Base: 100 * time.Millisecond, Max: 15 * time.Second}
-	for w.checkStoreDown(stop) && retry.Sleep(stop, backoff.Next()) {
+	delays := backoff.Exponential{Base: 100 * time.Millisecond, Max: 15 * time.Second}
+	for w.checkStoreDown(stop) && backoff.Sleep(stop, delays.Next()) {
 		continue
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/internal/worker"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
-	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -27,7 +27,7 @@ var seeds = flag.Uint64("seeds", 6, "how many storms")
 
 // The invariants hold for any order of goroutines. The bubble also fails the test if a goroutine is left.
 func TestInvariantsHoldWhenEverythingFailsAtOnce(t *testing.T) {
-	for seed := range basetest.Seeds(t, *seeds) {
+	for seed := range testenv.Seeds(t, *seeds) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &chaosTest{t: t, seed: seed, throws: map[string]uint64{}}
@@ -255,7 +255,7 @@ func (j *job) handle(ctx context.Context) {
 	if j.s.chance(j.Key, 2) {
 		<-time.After(2 * time.Minute) // It ignores its context.
 	} else if j.Scope.Tenant == "slow" || j.s.chance(j.Key, 2) {
-		retry.Sleep(ctx, 90*time.Second)
+		backoff.Sleep(ctx, 90*time.Second)
 	}
 }
 
@@ -276,7 +276,7 @@ func (j *job) checkStart() {
 }
 
 func (j *job) backOff() queue.Settlement {
-	return worker.Nack(retry.ExponentialDelay(time.Second, 10*time.Minute, max(j.Message.ReceiveCount, 1)-1))
+	return worker.Nack(backoff.ExponentialDelay(time.Second, 10*time.Minute, max(j.Message.ReceiveCount, 1)-1))
 }
 
 func (j *job) decide() queue.Settlement {
@@ -336,7 +336,7 @@ func (c *chaosTest) Receive(ctx context.Context, limit int) ([]*queue.Message, e
 			c.linger("response", time.Second)
 			return msgs, nil
 		}
-		retry.Sleep(ctx, 10*time.Second)
+		backoff.Sleep(ctx, 10*time.Second)
 	}
 	return nil, ctx.Err()
 }

@@ -8,19 +8,19 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/internal/sched"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/queue"
 )
 
-func brokerBackoff() retry.Backoff {
-	return retry.Backoff{Base: 200 * time.Millisecond, Max: 30 * time.Second}
+func brokerBackoff() backoff.Exponential {
+	return backoff.Exponential{Base: 200 * time.Millisecond, Max: 30 * time.Second}
 }
 
 // receiveLoop asks the source for messages until ctx ends, whatever the broker returns.
 func (w *Worker) receiveLoop(ctx context.Context) {
 	defer w.withLock(func() { w.health.Receiving = false })
-	backoff := brokerBackoff()
+	delays := brokerBackoff()
 	for w.awaitCapacity(); ctx.Err() == nil; w.awaitCapacity() {
 		receiving, capacity, requeueSeq := w.beginReceive(w.prefetchCount())
 		if capacity <= 0 {
@@ -31,13 +31,13 @@ func (w *Worker) receiveLoop(ctx context.Context) {
 		w.acceptMessages(msgs, requeueSeq)
 		switch {
 		case err == nil:
-			backoff.Reset()
+			delays.Reset()
 		case !interrupted: // A receive that the worker canceled itself, as for a pause, is no failure of the broker.
-			wait := backoff.Next()
+			wait := delays.Next()
 			w.recordReceiveError(err)
 			w.log.ErrorContext(ctx, "receiving failed; trying again",
 				"err", err, "in", wait, "needs_attention", errors.Is(err, queue.ErrMisconfigured))
-			retry.Sleep(ctx, wait)
+			backoff.Sleep(ctx, wait)
 		}
 	}
 }

@@ -13,8 +13,9 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/internal/sched"
 	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -98,7 +99,7 @@ func New(source queue.Source, p Processor, cfg Config) (*Worker, error) {
 	}
 	w.pool.workReady.L = &w.mu
 	w.failuresByOperation = map[string]*operationFailures{}
-	w.awaitingRedelivery = map[sched.FailureScope]time.Time{}
+	w.awaitingRedelivery = map[sched.OperationTenantScope]time.Time{}
 	return w, nil
 }
 
@@ -137,7 +138,7 @@ func (w *Worker) Go(f func(stop context.Context)) { w.background.Go(func() { f(w
 
 // retryStartupCheck waits out transient failures, so that a deploy survives a bad moment of the broker or the store.
 func (w *Worker) retryStartupCheck(ctx context.Context) error {
-	backoff := brokerBackoff()
+	delays := brokerBackoff()
 	for {
 		err := w.runStartupCheck(ctx)
 		if err == nil || errors.Is(err, queue.ErrMisconfigured) {
@@ -146,10 +147,10 @@ func (w *Worker) retryStartupCheck(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // A stop during the wait is a clean end.
 		}
-		wait := backoff.Next()
+		wait := delays.Next()
 		w.recordReceiveError(err)
 		w.log.ErrorContext(ctx, "the configuration cannot be checked; trying again", "err", err, "in", wait)
-		retry.Sleep(ctx, wait)
+		backoff.Sleep(ctx, wait)
 	}
 }
 
@@ -276,6 +277,6 @@ func HandleBatch(ctx context.Context, source queue.Source, p Processor, cfg Conf
 		stop()
 	})
 	<-ctx.Done()
-	w.drain(0, retry.BatchSettleTimeout)
+	w.drain(0, ctxdeadline.BatchSettleTimeout)
 	return nil
 }

@@ -71,21 +71,21 @@ func (t PostgresTable) SaveAndSend(ctx context.Context, p Payout, key dedupe.Key
 }
 
 func insertRow(ctx context.Context, tx pgx.Tx, p Payout) error {
-	return writeRow(ctx, tx, `
+	return execOrConflict(ctx, tx, `
 		INSERT INTO payouts (id, owner, try, account, cents, status, transfer_id, requested_at, version)
 		VALUES ($1, $2, $3, $4, $5, $6, $7, $8, 1) ON CONFLICT (id) DO NOTHING`,
 		p.PayoutID, p.Owner, p.Try, p.Account, p.Cents, p.Status, p.TransferID, p.RequestedAt)
 }
 
 func updateRow(ctx context.Context, tx pgx.Tx, p Payout) error {
-	return writeRow(ctx, tx, `
+	return execOrConflict(ctx, tx, `
 		UPDATE payouts SET try = $3, account = $4, status = $5, transfer_id = $6, requested_at = $7, closed_by = $8,
 			version = $2 + 1
 		WHERE id = $1 AND version = $2`,
 		p.PayoutID, p.Version, p.Try, p.Account, p.Status, p.TransferID, p.RequestedAt, p.ClosedBy)
 }
 
-func writeRow(ctx context.Context, tx pgx.Tx, sql string, args ...any) error {
+func execOrConflict(ctx context.Context, tx pgx.Tx, sql string, args ...any) error {
 	result, err := tx.Exec(ctx, sql, args...)
 	if err == nil && result.RowsAffected() == 0 {
 		return ErrConflict

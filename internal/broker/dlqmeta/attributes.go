@@ -8,7 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
@@ -74,7 +74,7 @@ func (a *EarlierCopyAttributes) ParseAttribute(name, value string) error {
 			return err
 		}
 		// Any producer can set this attribute. A later time could get an old message past the age check.
-		a.SentAt = retry.Earliest(a.SentAt, sent)
+		a.SentAt = ctxdeadline.Earliest(a.SentAt, sent)
 	}
 	return nil
 }

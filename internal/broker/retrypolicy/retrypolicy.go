@@ -33,7 +33,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
 // MaxDelay is the most that a header or an error can ask for. SQS hides no message longer.
@@ -71,7 +71,7 @@ func (r ReceiveBudget) OutageDelay() time.Duration {
 	rises := float64(max(cmp.Or(r.Limit, assumedLimit)-2, 1))
 	n, maxDelay := float64(r.used()), float64(last/first)
 	factor := min(max(n, math.Pow(maxDelay, (n-1)/rises)), maxDelay)
-	return min(retry.AddJitter(time.Duration(factor*float64(first))), last)
+	return min(backoff.AddJitter(time.Duration(factor*float64(first))), last)
 }
 
 // MaxLocalHoldTime is how long a worker holds a message that it cannot run, before it lets other workers try. The fault
@@ -100,16 +100,16 @@ func (r ReceiveBudget) StopOrPauseDelay() time.Duration {
 	}
 	const first, longest, doublingsPerReceive = 25 * time.Second, 16 * time.Minute, 3
 	beyondSpare := r.used() - r.spareCount()
-	return retry.AddJitter(retry.ExponentialDelay(first, longest, doublingsPerReceive*(beyondSpare-1)))
+	return backoff.AddJitter(backoff.ExponentialDelay(first, longest, doublingsPerReceive*(beyondSpare-1)))
 }
 
 // BatchFailureDelay lengthens a back-off before each of the last four deliveries.
 // A batch cannot hold its messages, and a back-off of seconds would use those deliveries up in a short outage.
-func (r ReceiveBudget) BatchFailureDelay(backoff time.Duration) time.Duration {
+func (r ReceiveBudget) BatchFailureDelay(retryDelay time.Duration) time.Duration {
 	if left := r.Limit - r.used(); left < 1 || left > reservedReceives {
-		return backoff
+		return retryDelay
 	}
-	return max(backoff, r.OutageDelay())
+	return max(retryDelay, r.OutageDelay())
 }
 
 // UnknownTypeDelay is the delay of a message whose type a newer worker may know. ok is false once the wait is over.
@@ -128,7 +128,7 @@ func (r ReceiveBudget) UnknownTypeDelay(sentAt, now time.Time) (delay time.Durat
 	if left <= 0 || r.Limit > 0 && r.used() >= r.Limit {
 		return 0, false
 	}
-	delay = r.BatchFailureDelay(retry.AddJitter(retry.ExponentialDelay(15*time.Second, deployTime, r.used()-1)))
+	delay = r.BatchFailureDelay(backoff.AddJitter(backoff.ExponentialDelay(15*time.Second, deployTime, r.used()-1)))
 	return min(delay, left), true
 }
 
@@ -141,8 +141,8 @@ type Backoff struct{ Initial, Max time.Duration }
 // DelayAfterFailure doubles with each attempt, counted from 1. Jitter takes off at most half, so the attempts always
 // outlast an outage of a known length.
 func (b Backoff) DelayAfterFailure(attempt int) time.Duration {
-	d := retry.ExponentialDelay(b.Initial, b.Max, attempt-1)
-	return min(max(retry.EqualJitter(d), minBackoff), d)
+	d := backoff.ExponentialDelay(b.Initial, b.Max, attempt-1)
+	return min(max(backoff.EqualJitter(d), minBackoff), d)
 }
 
 // DelayAfterPanic is for the first message of an ordered group, which blocks the others. A panic is no outage, so all
@@ -155,9 +155,9 @@ func (b Backoff) DelayAfterPanic(attempt, attempts int) time.Duration {
 // MisconfigurationDelay grows with the error's age, because such an attempt is not counted and its back-off
 // would not grow.
 // A day takes about 60 deliveries.
-func MisconfigurationDelay(backoff, age time.Duration) time.Duration {
+func MisconfigurationDelay(retryDelay, age time.Duration) time.Duration {
 	const longest = 30 * time.Minute
-	return max(backoff, min(age, longest))
+	return max(retryDelay, min(age, longest))
 }
 
 // UnavailableDelay is the minimum time that a worker holds a message in an outage before it tries again.
@@ -172,12 +172,12 @@ func UnavailableDelay(held time.Duration, alone bool) time.Duration {
 	if alone {
 		longest = 5 * time.Minute
 	}
-	return retry.EqualJitter(min(time.Second+held/4, longest))
+	return backoff.EqualJitter(min(time.Second+held/4, longest))
 }
 
 // JitteredAtLeast is for a wait of a known length, such as the rest of a lease. It is between a second and an hour.
 func JitteredAtLeast(wait time.Duration) time.Duration {
-	return retry.AddJitter(min(max(wait, time.Second), time.Hour))
+	return backoff.AddJitter(min(max(wait, time.Second), time.Hour))
 }
 
 // InProgressDelay is for a duplicate whose key another worker has claimed. It lasts as long as the other run has, so a
@@ -188,7 +188,7 @@ func InProgressDelay(leaseLeft, ran time.Duration, receives, attempts int) time.
 		return JitteredAtLeast(leaseLeft)
 	}
 	if receives > 0 {
-		ran = min(ran, retry.ExponentialDelay(leaseLeft, time.Hour, receives-attempts))
+		ran = min(ran, backoff.ExponentialDelay(leaseLeft, time.Hour, receives-attempts))
 	}
 	return JitteredAtLeast(max(leaseLeft, ran))
 }
@@ -197,23 +197,23 @@ func InProgressDelay(leaseLeft, ran time.Duration, receives, attempts int) time.
 // The margin grows with the wait, because a message that comes too early must wait for the lookup after.
 func DelayUntilLookup(untilLookup time.Duration) time.Duration {
 	margin := min(max(untilLookup/10, 5*time.Second), time.Minute)
-	return untilLookup + margin + retry.FullJitter(margin)
+	return untilLookup + margin + backoff.FullJitter(margin)
 }
 
 // DoublingDelay doubles a wait whose end nobody knows.
 func DoublingDelay(waited, minDelay, maxDelay time.Duration) time.Duration {
-	return retry.AddJitter(min(max(waited, minDelay), maxDelay))
+	return backoff.AddJitter(min(max(waited, minDelay), maxDelay))
 }
 
 // UnsentOutboxDelay is a back-off by time, because no record counts the failed sends.
 func UnsentOutboxDelay(waited, minDelay, maxDelay time.Duration) time.Duration {
-	return max(retry.EqualJitter(min(max(waited, minDelay), maxDelay)), minBackoff)
+	return max(backoff.EqualJitter(min(max(waited, minDelay), maxDelay)), minBackoff)
 }
 
 // RateLimitedDelay lasts until the tenant's rate limit allows another new idempotency key.
 // Its minimum doubles with each delivery, to keep those few.
 func RateLimitedDelay(wait time.Duration, receives int) time.Duration {
-	return JitteredAtLeast(max(wait, retry.ExponentialDelay(2*time.Second, time.Hour, receives-1)))
+	return JitteredAtLeast(max(wait, backoff.ExponentialDelay(2*time.Second, time.Hour, receives-1)))
 }
 
 // HeadOfLineBlockedDelay lasts as long again as the head of the lane has taken.
@@ -224,7 +224,7 @@ func HeadOfLineBlockedDelay(waited time.Duration) time.Duration { return Jittere
 // Those batches can meet again in a batching window, so each further delivery spreads them wider.
 func BatchTimeoutDelay(batchIndex int64, batchTime time.Duration, receives int) time.Duration {
 	const longest = MaxDelay / 2
-	apart := retry.ExponentialDelay(min(batchTime, longest), longest, 2*(receives-1))
+	apart := backoff.ExponentialDelay(min(batchTime, longest), longest, 2*(receives-1))
 	return (time.Duration(batchIndex) * apart % longest).Truncate(time.Second)
 }
 

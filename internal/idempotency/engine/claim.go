@@ -8,9 +8,10 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
-	"github.com/claimonce/claimonce/internal/idempotency/keyenc"
+	"github.com/claimonce/claimonce/internal/idempotency/keyescape"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"
 )
@@ -103,7 +104,7 @@ func (eng *Engine) Claim(ctx context.Context, req ClaimRequest) (c ClaimResult, 
 		c.Operation.tokens = tried.tokens
 		// This is an HTTP request. If its handler redirects, the record must accept the same request at another URL.
 		if req.role == store.RoleAccept {
-			c.Operation.digestWithoutURL = req.digestWithoutURL
+			c.Operation.digestWithoutURL = req.methodAndBodyDigest
 		}
 	case w.Outcome == outcome.KeyReuse:
 		c.storedFingerprint = w.Next.Fingerprint
@@ -136,9 +137,9 @@ func (eng *Engine) checkWithinWindow(created *time.Time) (runDeadline time.Time,
 
 func (eng *Engine) checkRequest(req *ClaimRequest) error {
 	err := eng.ValidateKey(req.Key)
-	// Package keyenc has built this key, and may use characters that the application's own keys must not.
+	// Package keyescape has built this key, and may use characters that the application's own keys must not.
 	if err != nil && req.KeyEncoded {
-		err = req.Key.Validate(keyenc.ExtraCharacters)
+		err = req.Key.Validate(keyescape.ExtraCharacters)
 	}
 	switch {
 	case err != nil:
@@ -158,7 +159,7 @@ func (eng *Engine) releaseUnconfirmedClaim(ctx context.Context, c rules.Claim, w
 	if !w.Write || w.Next.Lease.Owner != c.Owner {
 		return // No claim was sent.
 	}
-	ctx, cancel := retry.DetachWithTimeout(ctx, withdrawTimeout)
+	ctx, cancel := ctxdeadline.DetachWithTimeout(ctx, withdrawTimeout)
 	defer cancel()
 	expected, _ := w.Precondition.Revision()
 	ev := rules.ReleaseClaim{
@@ -189,7 +190,7 @@ func (eng *Engine) releaseUnstarted(ctx context.Context, c rules.Claim, rec *sto
 func retryUpTo(ctx context.Context, tries int) func(int) bool {
 	const firstPause = 50 * time.Millisecond
 	return func(try int) bool {
-		return try < tries && retry.Sleep(ctx, time.Duration(try)*firstPause)
+		return try < tries && backoff.Sleep(ctx, time.Duration(try)*firstPause)
 	}
 }
 
@@ -268,13 +269,13 @@ func (eng *Engine) ClaimWithWait(ctx context.Context, req ClaimRequest, atMost t
 	}
 	waiting, cancel := context.WithTimeout(ctx, atMost)
 	defer cancel()
-	backoff := newBackoff()
+	delays := newBackoff()
 	for {
 		claim, err := eng.Claim(ctx, req)
 		if err != nil || claim.Outcome != outcome.InProgress || waiting.Err() != nil {
 			return claim, err
 		}
-		retry.Sleep(waiting, backoff.Next()) // When the time is up, one last claim follows.
+		backoff.Sleep(waiting, delays.Next()) // When the time is up, one last claim follows.
 		if ctx.Err() != nil {
 			return claim, nil
 		}

@@ -8,7 +8,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
 )
 
 // A claim on a key lasts for a lease, after which other workers presume its owner dead. This file renews the lease
@@ -158,7 +159,7 @@ func (h *leaseHeartbeat) run() {
 	for {
 		began := time.Now()
 		// A step that returns waits for this renewal, so it must not outlast a Lambda invocation.
-		err := h.op.renewLease(ctx, retry.CapToHardDeadline(ctx, h.capToLease(interval)))
+		err := h.op.renewLease(ctx, ctxdeadline.CapToHardDeadline(ctx, h.capToLease(interval)))
 		if errors.Is(err, outcome.ErrLeaseLost) {
 			h.interruptHandler(outcome.ErrLeaseLost)
 			return
@@ -166,9 +167,9 @@ func (h *leaseHeartbeat) run() {
 		// A lease counts from the start of its write, however slow the response.
 		wait := max(interval-time.Since(began), 0)
 		if err != nil {
-			wait = retry.EqualJitter(interval / 10)
+			wait = backoff.EqualJitter(interval / 10)
 		}
-		if !retry.Sleep(ctx, h.capToLease(wait)) {
+		if !backoff.Sleep(ctx, h.capToLease(wait)) {
 			return
 		}
 	}

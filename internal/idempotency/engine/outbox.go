@@ -15,7 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
-	"github.com/claimonce/claimonce/internal/idempotency/keyenc"
+	"github.com/claimonce/claimonce/internal/idempotency/keyescape"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
@@ -80,7 +80,7 @@ func (eng *Engine) outboxKey(id string) string {
 	if errors.Is(eng.ValidateKey(store.Key{ID: id}), store.ErrMissingKey) {
 		return ""
 	}
-	return keyenc.SanitizeOutboxKey(id, eng.cfg.KeyCharacters)
+	return keyescape.SanitizeOutboxKey(id, eng.cfg.KeyCharacters)
 }
 
 func (eng *Engine) checkOutboxMessage(key store.Key, o store.OutboxMessage) (err error) {

@@ -11,7 +11,8 @@ import (
 	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"
 )
@@ -168,7 +169,7 @@ func (op *Operation) outcomeWriteContext(ctx context.Context) (context.Context, 
 	if op.finishOptions.OutcomeContext != nil && ctx.Err() == nil {
 		return op.finishOptions.OutcomeContext, func() {}
 	}
-	return retry.WithGracePeriod(ctx, op.engine.cfg.OutcomeTimeout)
+	return ctxdeadline.WithGracePeriod(ctx, op.engine.cfg.OutcomeTimeout)
 }
 
 // withAttemptDetails lets the [Transition] of an outcome name the handler's error and its steps.
@@ -193,9 +194,9 @@ func (op *Operation) writeOutcome(ctx context.Context, ev rules.Event, tried *ca
 	}
 	defer op.writeLock.unlock()
 	ev = withStepOutcomes(ev, op.unsavedSteps)
-	backoff := newBackoff()
+	delays := newBackoff()
 	untilRenewal := func(int) bool {
-		return retry.Sleep(ctx, backoff.Next()) && time.Since(op.lastWriteAt) < op.engine.cfg.RenewInterval
+		return backoff.Sleep(ctx, delays.Next()) && time.Since(op.lastWriteAt) < op.engine.cfg.RenewInterval
 	}
 	bodyDropped := false
 	failures := outcomeWriteFailureReporter{op: op}
@@ -222,7 +223,7 @@ func (op *Operation) writeOutcome(ctx context.Context, ev rules.Event, tried *ca
 		}
 		failures.add(ctx, ev, err)
 		// The engine returns these two errors without a back-off.
-		if IsAnyError(err, store.ErrConflict, store.ErrMisconfigured) && !retry.Sleep(ctx, backoff.Next()) {
+		if IsAnyError(err, store.ErrConflict, store.ErrMisconfigured) && !backoff.Sleep(ctx, delays.Next()) {
 			return w, err
 		}
 		renewed := op.renewWithoutHeartbeat(ctx)
@@ -248,8 +249,8 @@ func (op *Operation) dropResultBody(ctx context.Context, ev rules.Event, why err
 	return ev
 }
 
-func newBackoff() retry.Backoff {
-	return retry.Backoff{Base: 100 * time.Millisecond, Max: 5 * time.Second}
+func newBackoff() backoff.Exponential {
+	return backoff.Exponential{Base: 100 * time.Millisecond, Max: 5 * time.Second}
 }
 
 // outcomeWriteFailureReporter reports an outcome that cannot be written. The lease is still renewed, so nothing else
@@ -395,7 +396,7 @@ func (op *Operation) notifyIfGivenUp(ctx context.Context, r *RunResult) {
 
 // runGiveUpCallback outlives ctx as the outcome does, because no later delivery repeats the callback.
 func (op *Operation) runGiveUpCallback(ctx context.Context, notice func(context.Context) error) error {
-	ctx, stop := retry.WithGracePeriod(ctx, op.engine.cfg.OutcomeTimeout)
+	ctx, stop := ctxdeadline.WithGracePeriod(ctx, op.engine.cfg.OutcomeTimeout)
 	defer stop()
 	ctx, cancel := context.WithTimeout(httpretryguard.WithoutGuard(ctx), giveUpCallbackTimeout)
 	defer cancel()

@@ -58,7 +58,7 @@ func TestUSR16_AnOutageCostsNoAttempt(t *testing.T) {
 			if r.Unavailable {
 				got += " unavailable"
 			}
-			if r.Record.MayHaveEffect() {
+			if r.Record.MayHaveUnrecordedEffect() {
 				got += " effect"
 			}
 			if r.Record.Partial() {

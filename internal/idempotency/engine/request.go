@@ -37,7 +37,7 @@ type ClaimRequest struct {
 	// CreatedAt is when the operation was first requested, or nil if its age does not count:
 	// see [rules.IsRequestTooOld].
 	CreatedAt *time.Time
-	// KeyEncoded says that package keyenc made the key's ID.
+	// KeyEncoded says that package keyescape made the key's ID.
 	KeyEncoded bool
 
 	labels map[string]string
@@ -60,10 +60,10 @@ func (r ClaimRequest) digestWithScheme(scheme string) (string, error) {
 	})
 }
 
-// digestWithoutURL returns the digest of the method and the body under rec's scheme,
+// methodAndBodyDigest returns the digest of the method and the body under rec's scheme,
 // or "" if that scheme rejects the body. After a 307 or 308, an HTTP client sends the same key to another URL, and that
 // must not count as key reuse.
-func (r ClaimRequest) digestWithoutURL(rec *store.Record) string {
+func (r ClaimRequest) methodAndBodyDigest(rec *store.Record) string {
 	r.target = "any target" // No URI holds a space.
 	digest, _ := r.digestWithScheme(payloadhash.SchemeOf(rec.Fingerprint))
 	return digest
@@ -138,7 +138,7 @@ func (r ClaimRequest) claimEventFunc(claim rules.Event, policy *RecoveryPolicy) 
 		}
 		// An earlier attempt responded with 307 or 308, so this may be the same HTTP request at its new URL.
 		if rec.RedirectedTo != "" {
-			with.DigestWithoutURL = r.digestWithoutURL(rec)
+			with.DigestWithoutURL = r.methodAndBodyDigest(rec)
 		}
 		scheme := payloadhash.SchemeOf(rec.Fingerprint)
 		// A record has no fingerprint to compare if it is absent, or if an operator has imported only its key.

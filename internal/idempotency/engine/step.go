@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"
 )
@@ -291,7 +291,7 @@ func (op *Operation) MayHaveEffect() bool {
 	op.writeLock.mustLock()
 	defer op.writeLock.unlock()
 	rec := rules.WithStepOutcomes(op.rec, op.unsavedSteps)
-	return rec.Partial() || rec.MayHaveEffect()
+	return rec.Partial() || rec.MayHaveUnrecordedEffect()
 }
 
 // findStep returns a step's record. A step without one was not started, and has no start time.
@@ -345,8 +345,8 @@ func (op *Operation) writeStepStart(ctx context.Context, ev rules.StartStep) err
 			return retryUpTo(ctx, maxClaimTries)(try)
 		}
 		patient := op.lease.remaining() > 0 && (op.stepWriteTimeout == 0 || time.Since(began) < op.stepWriteTimeout)
-		return patient && retry.Sleep(ctx,
-			retry.EqualJitter(retry.ExponentialDelay(100*time.Millisecond, time.Second, try-1)))
+		return patient && backoff.Sleep(ctx,
+			backoff.EqualJitter(backoff.ExponentialDelay(100*time.Millisecond, time.Second, try-1)))
 	}
 	err := op.extendLease(ctx, ev, again)
 	if err == nil && failed && op.lease.remaining() > 0 && time.Since(began) > op.engine.cfg.Lease/3 {

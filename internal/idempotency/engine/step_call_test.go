@@ -118,7 +118,8 @@ func TestCallWithoutARequestLeavesNothingInDoubt(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withCall(t, dedupetest.RecoveryWithoutLookups(), func(h *callHarness) {
 				attempt(h)
-				if rec := h.Get(key); rec.State != store.StateRetryable || rec.MayHaveEffect() || len(rec.Steps) > 0 {
+				if rec := h.Get(key); rec.State != store.StateRetryable || rec.MayHaveUnrecordedEffect() ||
+					len(rec.Steps) > 0 {
 					h.t.Fatalf("got %v with the steps %v, want retryable and not in doubt", rec.State, rec.Steps)
 				}
 				h.claim().Run(h.t.Context(), h.pay)

@@ -134,8 +134,9 @@ func TestAllowRetryAfterAttemptsWithoutEffectGivesANewKey(t *testing.T) {
 			Action: rules.ActionAllowRetry, Operator: "ann", Reason: "funded", Resend: "ann",
 		}
 		rec, err := triage.ApplyOverride(t.Context(), client, s.Record, override)
-		if err != nil || rec.MayHaveEffect() {
-			t.Errorf("%v: got %v and MayHaveEffect %t, want retryable and false", mode, err, rec.MayHaveEffect())
+		if err != nil || rec.MayHaveUnrecordedEffect() {
+			t.Errorf("%v: got %v and MayHaveEffect %t, want retryable and false",
+				mode, err, rec.MayHaveUnrecordedEffect())
 		}
 		if retried, _ := attemptWith(t, client, nil, "pay"); retried == first {
 			t.Errorf("%v: the allowed retry has the key that the provider rejected", mode)

@@ -207,7 +207,7 @@ func TestFailedStartStepClosesOnlyAStepRecordThatItAdded(t *testing.T) {
 					return err
 				})
 				rec := ln.Get(key)
-				if rec.State != store.StateRetryable || rec.MayHaveEffect() || rec.Partial() != earlier {
+				if rec.State != store.StateRetryable || rec.MayHaveUnrecordedEffect() || rec.Partial() != earlier {
 					t.Errorf("an earlier step: %t: got %v with %v, want retryable", earlier, rec.State, rec.Steps)
 				}
 			})

@@ -215,7 +215,7 @@ func TestTxAfterATakeover(t *testing.T) {
 		late := claim(t, client, bodyA).Operation
 		time.Sleep(2 * time.Minute)
 		s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation, posting("cash"))
-		if s.State != store.StateCompleted || s.Record.MayHaveEffect() {
+		if s.State != store.StateCompleted || s.Record.MayHaveUnrecordedEffect() {
 			t.Fatalf("got %v, want completed", s.State)
 		}
 		first := dedupetest.RunHandler(t.Context(), late, posting("cash"))
@@ -293,9 +293,9 @@ func TestTxRejected(t *testing.T) {
 		s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation, posting("cash", "fees"))
 		rec := b.Get(key)
 		if s.State != store.StateRetryable || s.Event != "release" ||
-			!errors.Is(s.HandlerErr, store.ErrRejected) || rec.MayHaveEffect() {
+			!errors.Is(s.HandlerErr, store.ErrRejected) || rec.MayHaveUnrecordedEffect() {
 			t.Fatalf("got %v by %s, %v, doubtful %v; want retryable and not in doubt",
-				s.State, s.Event, s.HandlerErr, rec.MayHaveEffect())
+				s.State, s.Event, s.HandlerErr, rec.MayHaveUnrecordedEffect())
 		}
 		if b.balance("cash") != 0 || b.commits != 1 {
 			t.Fatalf("half of the transaction was written, or it was tried in vain: %d times", b.commits)
@@ -405,7 +405,7 @@ func TestTxWhoseConfigurationNeverComes(t *testing.T) {
 		s := dedupetest.RunHandlerWithOptions(t.Context(), op, posting("cash"),
 			engine.FinishOptions{OnWriteError: func(err error) { observed = append(observed, err) }})
 		if s.State != store.StateRetryable || !errors.Is(s.HandlerErr, store.ErrRejected) ||
-			!errors.Is(s.HandlerErr, dedupe.ErrMisconfigured) || s.Record.MayHaveEffect() {
+			!errors.Is(s.HandlerErr, dedupe.ErrMisconfigured) || s.Record.MayHaveUnrecordedEffect() {
 			t.Errorf("got %v by %s, %v; want retryable, with the reason", s.State, s.Event, s.HandlerErr)
 		}
 		if took := time.Since(began); took < time.Minute || took > 2*time.Minute {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/claimonce/claimonce/internal/stdext/jsonvalue"
+	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
 )
 
 // Two settings say, as JSON Pointers, which parts of a body count when two requests are compared. Select picks the one
@@ -68,7 +68,7 @@ func (p jsonPointerCursor) descend(token []byte) (jsonPointerCursor, bool) {
 }
 
 func parseSelectPointer(pointer string) ([]string, error) {
-	tokens, err := jsonvalue.ParsePointer(pointer)
+	tokens, err := jsondecode.ParsePointer(pointer)
 	if err == nil && slices.Contains(tokens, wildcard) {
 		err = fmt.Errorf("is %q; * would match several parts, name one", pointer)
 	}
@@ -77,7 +77,7 @@ func parseSelectPointer(pointer string) ([]string, error) {
 
 // parseVolatilePointers also rejects pointers that would leave out everything or that lie outside Select.
 func parseVolatilePointers(pointer string, selected []string) ([]string, error) {
-	tokens, err := jsonvalue.ParsePointer(pointer)
+	tokens, err := jsondecode.ParsePointer(pointer)
 	if err != nil {
 		return nil, err
 	}

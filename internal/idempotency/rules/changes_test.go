@@ -155,7 +155,7 @@ func either(condition bool, yes, no string) string {
 
 func doubtOf(r store.Record) string {
 	return map[store.Doubt]string{
-		store.DoubtNone: "not doubtful", store.DoubtOpen: "doubtful", store.DoubtResolved: "doubt resolved",
+		store.DoubtNone: "not doubtful", store.DoubtOpen: "doubtful", store.DoubtResolvedForRetry: "doubt resolved",
 	}[r.Doubt]
 }
 

@@ -15,9 +15,9 @@ import (
 // outcome, or is rejected. The hard case is a record whose last attempt crashed or failed. That attempt may be in
 // doubt, which means that it may have taken effect, so the next one starts only if the Recovery makes that safe.
 //
-// The record carries such a possible effect across retries in Doubt, which MayHaveEffect tests. Partial reports a
-// certain effect: a step (a recorded call to a provider) has completed. If no retry is safe, the state becomes
-// "unknown", and requests wait until the outcome is resolved.
+// The record carries such a possible effect across retries in Doubt, which MayHaveUnrecordedEffect tests. Partial
+// reports a certain effect: a step (a recorded call to a provider) has completed. If no retry is safe, the state
+// becomes "unknown", and requests wait until the outcome is resolved.
 
 // claim decides a request for the key. Only [outcome.Claimed] lets a handler run.
 func (m *stateMachine) claim(e Claim) Decision {
@@ -175,7 +175,7 @@ func (m *stateMachine) startNextAttempt(next *store.Record, e Claim) *store.Reco
 	}
 	// KeyExpiresAt is when the provider may forget the idempotency key. While an attempt is in doubt, a stored date
 	// stays, because this worker's key TTL may be longer than the one under which that request was sent.
-	if !next.MayHaveEffect() || next.Downstream.KeyExpiresAt.IsZero() {
+	if !next.MayHaveUnrecordedEffect() || next.Downstream.KeyExpiresAt.IsZero() {
 		next.Downstream.KeyExpiresAt = m.downstreamKeyExpiry(next.Retry.FirstAttemptAt)
 	}
 	next.ExpiresAt = time.Time{}
@@ -232,7 +232,8 @@ func bindImportOrRedirect(next *store.Record, e Claim) {
 // effect, and is not flagged for operators. No message is waiting then, and the client knows that its request was not
 // served.
 func isHTTPWithoutEffect(rec *store.Record) bool {
-	return rec.Role == store.RoleAccept && !rec.MayHaveEffect() && !rec.Partial() && rec.Attention.Reasons == 0
+	return rec.Role == store.RoleAccept && !rec.MayHaveUnrecordedEffect() && !rec.Partial() &&
+		rec.Attention.Reasons == 0
 }
 
 // releaseWithoutAttention neither counts the attempt nor schedules the record to be flagged for an operator. Otherwise
@@ -300,5 +301,5 @@ func isExemptFromMaxAge(rec *store.Record) bool {
 	if rec.Imported { // It takes any request, also one whose first record has expired.
 		return false
 	}
-	return rec.Retry.Restarts > 0 || rec.Partial() || rec.MayHaveEffect()
+	return rec.Retry.Restarts > 0 || rec.Partial() || rec.MayHaveUnrecordedEffect()
 }

@@ -34,9 +34,10 @@ const (
 )
 
 // reliesOnDownstreamKey reports whether only the provider's memory of a key keeps a rerun from repeating an effect.
-// MayHaveEffect says that an earlier attempt may have had an effect that the record does not show as completed.
+// MayHaveUnrecordedEffect says that an earlier attempt may have had an effect that the record does not
+// show as completed.
 func reliesOnDownstreamKey(rec *store.Record) bool {
-	return rec.MayHaveEffect() && !rec.Downstream.KeyExpiresAt.IsZero()
+	return rec.MayHaveUnrecordedEffect() && !rec.Downstream.KeyExpiresAt.IsZero()
 }
 
 // checkProviderWillDedupe says why the provider might not recognize this claim's request as a repeat: it may have
@@ -47,7 +48,7 @@ func (m *stateMachine) checkProviderWillDedupe(rec *store.Record, e Claim) coded
 	// interrupted step. Otherwise the new handler may begin with a different step, which no key protects.
 	stepReliesOnKey := e.StepReliesOnKey && interruptedStepIndex(rec) >= 0
 	switch {
-	case m.downstreamKeyExpired(rec.MayHaveEffect()):
+	case m.downstreamKeyExpired(rec.MayHaveUnrecordedEffect()):
 		return codedReason{store.ReasonKeyExpired, reasonKeyExpired}
 	// The earlier attempt relied on its key, but this worker has no key TTL, either in general or for that step.
 	case reliesOnDownstreamKey(rec) && m.DownstreamKeyTTL <= 0 && !stepReliesOnKey:

@@ -176,7 +176,7 @@ func repeatableJob(r *store.Record) { r.Recovery.RepeatableJob = true }
 
 func transactional(r *store.Record) { r.Recovery.Transactional = true }
 
-func resolvedDoubt(r *store.Record) { r.Doubt = store.DoubtResolved }
+func resolvedDoubt(r *store.Record) { r.Doubt = store.DoubtResolvedForRetry }
 
 func exhausted(r *store.Record) {
 	r.Attention.Reasons, r.Attention.At = store.AttentionExhausted, ago(time.Hour)

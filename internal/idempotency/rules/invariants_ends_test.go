@@ -54,13 +54,14 @@ func checkTerminated(rec store.Record, ev rules.Event, next store.Record, must f
 		release, _ := ev.(rules.ReleaseClaim)
 		jobEnds := rec.Recovery.RepeatableJob && (fails || release.GivesUp)
 		must(operatorOf(ev) != "" || jobEnds && keepsDoubt, "neither an operator nor a Job in doubt terminates it")
-		unverified := rec.State == store.StateRetryable && rec.MayHaveEffect() && !rec.InDoubt()
+		unverified := rec.State == store.StateRetryable && rec.MayHaveUnrecordedEffect() && !rec.InDoubt()
 		must(!unverified || keepsDoubt, "an unknown outcome ends although nobody has to ask the provider")
 	}
 	if rec.State == store.StateTerminated && next.State != store.StateCompleted {
 		must(next.State == rec.State || isAction(ev, rules.ActionAllowRetry), "terminated is left without allow-retry")
 		sameKeys := next.Downstream.KeyEpoch == rec.Downstream.KeyEpoch
-		must(rec.ReasonCode == "" || keepsDoubt || next.MayHaveEffect() && sameKeys, "a Job loses its doubt or keys")
+		must(rec.ReasonCode == "" || keepsDoubt || next.MayHaveUnrecordedEffect() && sameKeys,
+			"a Job loses its doubt or keys")
 	}
 }
 
@@ -72,7 +73,7 @@ func checkFailed(rec store.Record, ev rules.Event, next store.Record, must func(
 	resolution, resolves := ev.(rules.Resolve)
 	must(operatorOf(ev) == "" && next.EndedBy == "" && !next.Imported, "an operator has failed it")
 	must(!next.Partial(), "it is failed, but has a completed step")
-	must(resolution.Voided || !resolves && !rec.MayHaveEffect(), "it fails in doubt, without a void")
+	must(resolution.Voided || !resolves && !rec.MayHaveUnrecordedEffect(), "it fails in doubt, without a void")
 }
 
 // checkFacts checks that ReasonCode, Doubt, Imported and the other named facts fit the state.
@@ -80,9 +81,10 @@ func checkFacts(rec store.Record, ev rules.Event, next store.Record, must func(b
 	must(next.ReasonCode == "" || stateOfCode[next.ReasonCode] == next.State, "the reason code does not fit the state")
 
 	_, resolves := ev.(rules.Resolve)
-	resolved := resolves || isAction(ev, rules.ActionAllowRetry) || rec.Doubt == store.DoubtResolved
-	must(next.Doubt != store.DoubtResolved || resolved, "an unknown outcome is resolved by nobody")
-	must(next.Doubt != store.DoubtResolved || next.State == store.StateRetryable, "a resolved doubt is not retryable")
+	resolved := resolves || isAction(ev, rules.ActionAllowRetry) || rec.Doubt == store.DoubtResolvedForRetry
+	must(next.Doubt != store.DoubtResolvedForRetry || resolved, "an unknown outcome is resolved by nobody")
+	must(next.Doubt != store.DoubtResolvedForRetry || next.State == store.StateRetryable,
+		"a resolved doubt is not retryable")
 
 	wasJob := rec.Recovery.RepeatableJob || rec.State == store.StateAbsent
 	must(!next.Recovery.RepeatableJob || wasJob && next.Recovery.Mode == store.Rerun, "other work counts as a job")
@@ -90,7 +92,8 @@ func checkFacts(rec store.Record, ev rules.Event, next store.Record, must func(b
 	unclaimed := next.Terminal() || next.State == store.StateRetryable
 	must(next.Imported == (next.Fingerprint == ""), "it must be either imported or have a fingerprint")
 	must(!next.Imported || rec.Imported || isAction(ev, rules.ActionImport), "it is imported without an import")
-	must(!next.Imported || unclaimed && len(next.Steps) == 0 && !next.MayHaveEffect(), "an import shows an attempt")
+	must(!next.Imported || unclaimed && len(next.Steps) == 0 && !next.MayHaveUnrecordedEffect(),
+		"an import shows an attempt")
 
 	must(next.Reconcile == store.ReconcileLease{} || next.State == store.StateUnknown, "it is taken, but not unknown")
 	for _, s := range next.Steps {

@@ -26,7 +26,7 @@ func violations(limits rules.Rules, rec store.Record, ev rules.Event, d rules.De
 	must(!isAction(ev, rules.ActionImport) || !d.Write || expired || rec.State == store.StateAbsent,
 		"an import replaces a record")
 	must(next.Downstream.VoidGeneration >= rec.Downstream.VoidGeneration, "the generation falls")
-	must(next.Downstream.KeyEpoch <= rec.Downstream.KeyEpoch || !rec.MayHaveEffect(),
+	must(next.Downstream.KeyEpoch <= rec.Downstream.KeyEpoch || !rec.MayHaveUnrecordedEffect(),
 		"the downstream keys change although an attempt is in doubt")
 	must(next.Key == rec.Key, "the key changes")
 	must(!d.Write || next.Schema == store.SchemaVersion, "written without the schema version")
@@ -50,7 +50,8 @@ func violations(limits rules.Rules, rec store.Record, ev rules.Event, d rules.De
 		next.Attention.Reasons&store.AttentionUnknown != 0 && !next.Attention.At.IsZero(), "unknown, and on no list")
 	must(next.State != store.StateRetryable || !next.Attention.At.IsZero() || !d.Write || isWithdrawn(ev),
 		"retryable, and on no list forever")
-	must(!next.Terminal() || !next.MayHaveEffect() && next.Attention.Reasons == 0, "terminal, but in doubt or listed")
+	must(!next.Terminal() || !next.MayHaveUnrecordedEffect() && next.Attention.Reasons == 0,
+		"terminal, but in doubt or listed")
 	must(!isStranger(rec, ev) || !d.Write, "a stranger writes")
 	messages := next.Result != nil && len(next.Result.OutboxMessages) > 0
 	must(next.Outbox.Count == 0 || next.State == store.StateCompleted && messages,
@@ -97,12 +98,13 @@ func checkSteps(rec store.Record, ev rules.Event, next store.Record, must func(b
 		if m.State == store.StepStarted || m.State == store.StepInDoubt {
 			interrupted++
 		}
-		must(m.State != store.StepInDoubt || next.MayHaveEffect(), "a step is in doubt, but the record is not")
+		must(m.State != store.StepInDoubt || next.MayHaveUnrecordedEffect(),
+			"a step is in doubt, but the record is not")
 		must(m.State != store.StepStarted || !next.Terminal() && next.State != store.StateRetryable,
 			"a step outlasts its attempt")
 	}
 	must(interrupted <= 1, "two steps are interrupted")
-	if was, ok := rec.InterruptedStep(); ok && rec.MayHaveEffect() && next.MayHaveEffect() {
+	if was, ok := rec.InterruptedStep(); ok && rec.MayHaveUnrecordedEffect() && next.MayHaveUnrecordedEffect() {
 		is, _ := next.InterruptedStep()
 		must(is.Epoch <= was.Epoch, "a step in doubt gets a new key")
 	}
@@ -231,7 +233,7 @@ func naiveClaim(limits rules.Rules, rec store.Record, c rules.Claim, now time.Ti
 	case rec.State == store.StateUnknown:
 		return outcome.Pending, rec.State
 	case rec.State == store.StateRetryable:
-		return naiveRerun(limits, rec, c, rec.MayHaveEffect(), tooLate)
+		return naiveRerun(limits, rec, c, rec.MayHaveUnrecordedEffect(), tooLate)
 	case c.Owner == rec.Lease.Owner:
 		return outcome.Claimed, store.StateInProgress
 	case !late(rec.Lease.LockedUntil, limits.MaxClockSkew):
@@ -239,7 +241,7 @@ func naiveClaim(limits rules.Rules, rec store.Record, c rules.Claim, now time.Ti
 	case rec.Recovery.Mode == store.NoRerun, rec.Recovery.Mode == store.RerunUnlessStarted && started:
 		return outcome.Pending, store.StateUnknown
 	}
-	return naiveRerun(limits, rec, c, rec.MayHaveEffect() || hidden, tooLate)
+	return naiveRerun(limits, rec, c, rec.MayHaveUnrecordedEffect() || hidden, tooLate)
 }
 
 // naiveRerun is the part of naiveClaim for an operation whose mode lets it run again.

@@ -89,12 +89,13 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 		next.Attention.Reasons |= store.AttentionUnknown
 	}
 	// Unless the effects are known, Doubt must be set. It keeps a later decline from ending the record as failed, which
-	// would promise that nothing happened. DoubtResolved is still doubt: the operator has found no effect, but a
-	// request may be in flight.
+	// would promise that nothing happened. DoubtResolvedForRetry is still doubt: the operator has found no effect, but
+	// a request may be in flight.
 	if effectsAreKnown(m.rec) {
 		rotateDownstreamKeys(next)
 	} else {
-		next.Doubt = store.DoubtResolved // The keys stay, because the provider's memory prevents a second effect.
+		// The keys stay, because the provider's memory prevents a second effect.
+		next.Doubt = store.DoubtResolvedForRetry
 	}
 	next.Lease.Owner = e.NewOwner
 	next.Retry = store.Retry{Restarts: next.Retry.Restarts + 1}
@@ -110,12 +111,12 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 
 // effectsAreKnown reports whether the record rules out any effect beyond its completed steps.
 func effectsAreKnown(rec *store.Record) bool {
-	// Ending a record clears Doubt, which MayHaveEffect tests. For a job that was terminated although an attempt may
-	// have taken effect, the reason code keeps that fact, and EndedInDoubt reads it.
+	// Ending a record clears Doubt, which MayHaveUnrecordedEffect tests. For a job that was terminated although an
+	// attempt may have taken effect, the reason code keeps that fact, and EndedInDoubt reads it.
 	if rec.Terminal() {
 		return !EndedInDoubt(rec)
 	}
-	return rec.State == store.StateRetryable && !rec.MayHaveEffect()
+	return rec.State == store.StateRetryable && !rec.MayHaveUnrecordedEffect()
 }
 
 // rotateDownstreamKeys gives the steps new downstream keys, because the provider would replay its old responses.

@@ -18,7 +18,8 @@ import (
 // each forbid that promise. A step is a recorded call to a provider.
 //   - Partial: a step has completed, so it did take effect.
 //   - hasStartedStep: this attempt began a step, and has no definite result for it.
-//   - MayHaveEffect: the field Doubt is set, because an attempt may have had an effect beyond the completed steps.
+//   - MayHaveUnrecordedEffect: the field Doubt is set, because an attempt may have had an effect beyond the
+//     completed steps.
 //
 // Doubt is carried from one attempt to the next, and does not by itself stop retries. The state "unknown" does: no new
 // attempt starts until a reconciler, an operator or the owner's late report supplies the outcome.
@@ -135,10 +136,10 @@ func (m *stateMachine) failIfNoEffect(e FailPermanently) Decision {
 			Owner: e.Owner, Cause: CausePlainError, Reason: e.Reason, StepOutcomes: e.StepOutcomes,
 		})
 	// An earlier attempt may have paid. That payment could even be the cause of this decline ("insufficient funds").
-	case next.MayHaveEffect() && !isRepeatableJob(next):
+	case next.MayHaveUnrecordedEffect() && !isRepeatableJob(next):
 		return m.escalateDecline(next, formatDeclineReason(e.Reason, "an earlier attempt may have taken effect"))
 	// A repeatable job needs nobody to find out what its earlier attempt did, so it ends without an operator.
-	case next.MayHaveEffect():
+	case next.MayHaveUnrecordedEffect():
 		return m.terminateJob(next, e.Reason, e.GivesUp)
 	case next.Partial(): // Nothing is in doubt, but "failed" would promise that nothing happened.
 		return m.decideWrite(m.toExhausted(next, formatDeclineReason(e.Reason, "an earlier step has taken effect")),

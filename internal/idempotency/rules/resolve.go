@@ -175,9 +175,9 @@ func (m *stateMachine) applyResolution(e Resolve) Decision {
 // whose request timed out. An operator may terminate it without asking the provider. The record must remember the
 // possible effect. Otherwise a retry that is allowed later could end as failed, which promises that nothing happened.
 //
-// MayHaveEffect is true for any such unconfirmed effect. InDoubt leaves out those whose repeat does no harm.
+// MayHaveUnrecordedEffect is true for any such unconfirmed effect. InDoubt leaves out those whose repeat does no harm.
 func mayHaveRepeatableEffect(rec *store.Record) bool {
-	return rec.State == store.StateRetryable && rec.MayHaveEffect() && !rec.InDoubt()
+	return rec.State == store.StateRetryable && rec.MayHaveUnrecordedEffect() && !rec.InDoubt()
 }
 
 // checkResolveAllowed says why this caller may not write this resolution, or returns "".
@@ -266,10 +266,10 @@ func (m *stateMachine) resolveToRetryable(next *store.Record, e Resolve) *store.
 	// The lookup found no effect, and the provider now rejects the old keys, so no delayed request can pay either.
 	case e.Voided && !byOperator:
 		next.Doubt = store.DoubtNone
-	// A lookup or an operator found no effect, but a delayed request could still pay. DoubtResolved still counts as a
-	// possible effect, so the retry keeps its keys, and a decline cannot make the record failed.
+	// A lookup or an operator found no effect, but a delayed request could still pay. DoubtResolvedForRetry still
+	// counts as a possible effect, so the retry keeps its keys, and a decline cannot make the record failed.
 	case e.KeyExpiresAt.IsZero():
-		next.Doubt = store.DoubtResolved
+		next.Doubt = store.DoubtResolvedForRetry
 	default: // Nobody has asked the provider. The retry is safe only because it sends the same idempotency key.
 		next.Doubt = store.DoubtOpen
 	}

@@ -15,9 +15,9 @@ import (
 // with exactly one step.
 //
 // Steps run one at a time, so at most one is started (by the last attempt, with no definite result) or in doubt (an
-// earlier attempt of it may have taken effect). The record's Doubt, which MayHaveEffect tests, is about that step. A
-// worker can also crash in a first step that it has not recorded (see skipsFirstStepWrite). The record then has Doubt
-// but no step, and the next step that begins is taken for that one.
+// earlier attempt of it may have taken effect). The record's Doubt, which MayHaveUnrecordedEffect tests, is about that
+// step. A worker can also crash in a first step that it has not recorded (see skipsFirstStepWrite). The record then has
+// Doubt but no step, and the next step that begins is taken for that one.
 //
 // The recovery mode says what follows a crash. Rerun (AtLeastOnce, SameKey) runs the handler again, but SameKey repeats
 // a step only while the provider remembers its key. RerunUnlessStarted (Lookup) reruns only if no step was under way.
@@ -39,11 +39,11 @@ func (m *stateMachine) startStep(e StartStep) Decision {
 		return m.noChange(outcome.Lost)
 	}
 	first := len(m.rec.Steps) == 0 && len(e.StepOutcomes) == 0
-	if first && skipsFirstStepWrite(m.rec) && !m.downstreamKeyExpired(m.rec.MayHaveEffect()) {
+	if first && skipsFirstStepWrite(m.rec) && !m.downstreamKeyExpired(m.rec.MayHaveUnrecordedEffect()) {
 		return m.noChange(outcome.Applied)
 	}
 	next := m.cloneForOwner(e.StepOutcomes)
-	if m.downstreamKeyExpired(next.MayHaveEffect()) {
+	if m.downstreamKeyExpired(next.MayHaveUnrecordedEffect()) {
 		// The provider still remembered the idempotency key at the claim, but may have forgotten it since. A repeat of
 		// the request could then pay twice.
 		return m.noChange(outcome.Lost)
@@ -159,7 +159,7 @@ func WithStepOutcomes(rec *store.Record, ends []store.Step) *store.Record {
 			next.Doubt = store.DoubtNone
 			clearOutage(next)
 		// This request was declined or had no effect, but the record has Doubt, and no other step accounts for it.
-		case end.State != store.StepStarted && next.MayHaveEffect() && (doubtful < 0 || doubtful == i):
+		case end.State != store.StepStarted && next.MayHaveUnrecordedEffect() && (doubtful < 0 || doubtful == i):
 			// An earlier request may have paid, whatever this one's error says. So the step stays in doubt, and keeps
 			// its key.
 			stepRec.State, stepRec.DeclineReason = store.StepInDoubt, end.DeclineReason
@@ -179,7 +179,7 @@ func WithStepOutcomes(rec *store.Record, ends []store.Step) *store.Record {
 // whether the provider still remembers the step's key, so no request of the step may be older. If the record has Doubt,
 // an earlier attempt may have sent this step's request without recording it, at any time since the record was created.
 func earliestStepStart(rec *store.Record, t time.Time) time.Time {
-	if rec.MayHaveEffect() {
+	if rec.MayHaveUnrecordedEffect() {
 		return rec.CreatedAt
 	}
 	return t
@@ -237,7 +237,7 @@ func hasConflictingProviderID(rec *store.Record, ends []store.Step) bool {
 // on to a new idempotency key, which the retry must use. A step with a later one behind it shows that the handler fell
 // back to that one.
 func resetOrDoubtInterruptedStep(next *store.Record) {
-	if i := interruptedStepIndex(next); i >= 0 && next.MayHaveEffect() {
+	if i := interruptedStepIndex(next); i >= 0 && next.MayHaveUnrecordedEffect() {
 		next.Steps[i].State = store.StepInDoubt
 	} else if i >= 0 {
 		resetStep(&next.Steps[i])

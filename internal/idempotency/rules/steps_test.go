@@ -102,7 +102,7 @@ func stepsOf(rec store.Record) string {
 	if rec.Recovery.RepeatableJob {
 		parts = append(parts, "repeatable job")
 	}
-	if rec.MayHaveEffect() {
+	if rec.MayHaveUnrecordedEffect() {
 		parts = append(parts, doubtOf(rec))
 	}
 	if !rec.Downstream.KeyExpiresAt.IsZero() {

@@ -269,7 +269,7 @@ func (h *harness) describe(r store.Record) string {
 	add(len(r.Steps) > 0, "steps %s", formatSteps(r))
 	add(r.Downstream.VoidGeneration > 0, "generation %d", r.Downstream.VoidGeneration)
 	add(r.Retry.Restarts > 0, "restarts %d", r.Retry.Restarts)
-	add(r.MayHaveEffect(), "%s", doubtOf(r))
+	add(r.MayHaveUnrecordedEffect(), "%s", doubtOf(r))
 	add(r.Attention.Reasons != 0, "attention: %s", attentionReasons(r.Attention.Reasons))
 	add(r.State == store.StateInProgress, "lease to %s", h.at(r.Lease.LockedUntil))
 	add(r.Reconcile.Owner != "", "reconciler %s to %s", h.name(r.Reconcile.Owner, "?"), h.at(r.Reconcile.Until))

@@ -105,11 +105,11 @@ func (m *stateMachine) toTerminated(next *store.Record, reason string) *store.Re
 	return next
 }
 
-// markInDoubtAgain sets DoubtResolved back to DoubtOpen, because an earlier finding of "no effect" says nothing about a
-// newer attempt. Both values say that an attempt may have had an effect. DoubtResolved adds that a lookup or an
-// operator has allowed a retry since.
+// markInDoubtAgain sets DoubtResolvedForRetry back to DoubtOpen, because an earlier finding of "no effect" says nothing
+// about a newer attempt. Both values say that an attempt may have had an effect. DoubtResolvedForRetry adds that a
+// lookup or an operator has allowed a retry since.
 func markInDoubtAgain(next *store.Record) {
-	if next.Doubt == store.DoubtResolved {
+	if next.Doubt == store.DoubtResolvedForRetry {
 		next.Doubt = store.DoubtOpen
 	}
 }
@@ -174,10 +174,10 @@ func (m *stateMachine) retryOrExhaust(next *store.Record, reason string, delay t
 // The one exception is a job whose repeats are harmless: see job.go.
 
 // mayGiveUp reports whether no attempt can have had an effect, once next.Doubt reflects the last attempt. That means no
-// unconfirmed effect (MayHaveEffect), no provider call without a definite result (hasStartedStep), and no completed one
-// (Partial).
+// unconfirmed effect (MayHaveUnrecordedEffect), no provider call without a definite result (hasStartedStep), and no
+// completed one (Partial).
 func mayGiveUp(next *store.Record) bool {
-	return !next.MayHaveEffect() && !hasStartedStep(next) && !next.Partial()
+	return !next.MayHaveUnrecordedEffect() && !hasStartedStep(next) && !next.Partial()
 }
 
 // IsGivenUp reports whether the operation has ended because its handler gave it up. It is failed or terminated.

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/claimonce/claimonce/internal/idempotency/tablescan"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
-	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -44,7 +44,7 @@ func (s sized) Store() store.Store {
 }
 
 func (s sized) List(ctx context.Context, q store.Query) (store.Page, error) {
-	if !retry.Sleep(ctx, pageTime) || s.fail != nil && s.fail() {
+	if !backoff.Sleep(ctx, pageTime) || s.fail != nil && s.fail() {
 		return store.Page{}, errThrottled
 	}
 	perPage := int((1 << 20) / cmp.Or(s.size.Bytes/s.size.Records, 1<<10))
@@ -67,7 +67,7 @@ func runJob(t *testing.T, tb sized) (first tablescan.Progress, took time.Duratio
 }
 
 func TestAJobTakesTheTimeThatItAnnounces(t *testing.T) {
-	basetest.SkipIfShort(t)
+	testenv.SkipIfShort(t)
 	for size, want := range map[store.TableSize]time.Duration{
 		{Records: 500e6, Bytes: 500e6 * 424, OnDemand: true}:  90 * time.Minute,
 		{Records: 3e6, Bytes: 3e6 * 424, OnDemand: true}:      2 * time.Minute,
@@ -90,7 +90,7 @@ func TestAJobLeavesProvisionedCapacityToTheWorkers(t *testing.T) {
 		const capacity, workers, pageUnits = 200, 90, 128
 		units := rate.NewLimiter(capacity, 300*capacity)
 		go func() {
-			for retry.Sleep(t.Context(), time.Second) {
+			for backoff.Sleep(t.Context(), time.Second) {
 				if !units.AllowN(time.Now(), workers) {
 					t.Error("a worker was throttled")
 					return

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"
 )
@@ -236,7 +236,7 @@ func (r *scanRun) adjustRate(got pageResponse) {
 
 func (r *scanRun) scheduleRetry(got pageResponse) error {
 	failures := r.failures[got.segment]
-	r.pauseFor(retry.ExponentialDelay(minBackoff, maxBackoff, failures))
+	r.pauseFor(backoff.ExponentialDelay(minBackoff, maxBackoff, failures))
 	if failures >= r.Retries || errors.Is(got.err, store.ErrMisconfigured) {
 		return &PageError{Segment: got.segment, Err: got.err}
 	}

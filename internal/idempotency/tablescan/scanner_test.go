@@ -15,7 +15,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/claimonce/claimonce/internal/idempotency/tablescan"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -38,7 +38,7 @@ type table struct {
 
 func (tb *table) list(ctx context.Context, q store.Query) (store.Page, error) {
 	took, err := tb.begin(q)
-	retry.Sleep(ctx, took)
+	backoff.Sleep(ctx, took)
 	tb.mu.Lock()
 	defer tb.mu.Unlock()
 	tb.inFlight--

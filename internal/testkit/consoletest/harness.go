@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/ops/audit"
@@ -229,7 +229,7 @@ func (s *CountingStore) List(ctx context.Context, q store.Query) (store.Page, er
 	case q.Cursor == "" && q.AwaitingRelay:
 		s.RelayLists.Add(1)
 	}
-	if s.ListTime > 0 && !retry.Sleep(ctx, s.ListTime) {
+	if s.ListTime > 0 && !backoff.Sleep(ctx, s.ListTime) {
 		return store.Page{}, ctx.Err()
 	}
 	if s.ListErr != nil {

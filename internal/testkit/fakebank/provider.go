@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
 // These errors mean that the request had no effect. Any other error from a [Client] leaves the outcome unknown.
@@ -145,12 +145,12 @@ func (p *Provider) handlePaymentRequest(ctx context.Context, pay Payment) (Recei
 	case is("down") && n <= 2:
 		return Receipt{}, ErrDown
 	case is("lost") && n == 1:
-		retry.Sleep(ctx, p.cfg.Hold)
+		backoff.Sleep(ctx, p.cfg.Hold)
 		return Receipt{}, errResponseLost
 	case is("late") && n == 1:
 		p.addDelayedRequests(1)
 		defer p.addDelayedRequests(-1)
-		retry.Sleep(context.WithoutCancel(ctx), p.cfg.Hold) // the request arrives even if its client has given up
+		backoff.Sleep(context.WithoutCancel(ctx), p.cfg.Hold) // the request arrives even if its client has given up
 	}
 	e, known, err := p.payOrDecline(pay, is("declined") || is("poor") && n == 1)
 	switch {
@@ -159,7 +159,7 @@ func (p *Provider) handlePaymentRequest(ctx context.Context, pay Payment) (Recei
 	case e.Event == eventDeclined:
 		return Receipt{}, ErrDeclined
 	case is("timeout") && !known:
-		retry.Sleep(ctx, p.cfg.Hold)
+		backoff.Sleep(ctx, p.cfg.Hold)
 	}
 	return e.receipt(), nil
 }

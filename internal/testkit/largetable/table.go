@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
 const (
@@ -196,7 +196,7 @@ func (t *SyntheticTable) simulatePageRead(r *http.Request, records int64) error 
 	t.usage.ReadUnits += float64((size+readUnitBytes-1)/readUnitBytes) / 2
 	t.mu.Unlock()
 
-	retry.Sleep(r.Context(), roundTripLatency+(fullPageLatency-roundTripLatency)*time.Duration(size)/pageBytes)
+	backoff.Sleep(r.Context(), roundTripLatency+(fullPageLatency-roundTripLatency)*time.Duration(size)/pageBytes)
 
 	t.mu.Lock()
 	defer t.mu.Unlock()

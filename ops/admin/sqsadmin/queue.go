@@ -14,7 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
-	"github.com/claimonce/claimonce/internal/aws/sqsclient"
+	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -49,8 +49,8 @@ func (q Queue) Depth(ctx context.Context) (admin.QueueDepth, error) {
 	if err != nil {
 		return admin.QueueDepth{}, err
 	}
-	home, err := sqsclient.GetAttributes(ctx, q.Client, q.URL)
-	dead, deadErr := sqsclient.GetAttributes(ctx, q.Client, deadURL)
+	home, err := sqsconfig.GetAttributes(ctx, q.Client, q.URL)
+	dead, deadErr := sqsconfig.GetAttributes(ctx, q.Client, deadURL)
 	if err = cmp.Or(err, deadErr); err != nil {
 		return admin.QueueDepth{}, fmt.Errorf("sqsadmin: count the messages of %s: %w", path.Base(q.URL), err)
 	}
@@ -74,7 +74,7 @@ func (q Queue) OpenRedriver(ctx context.Context) (*admin.Redriver, error) {
 	// resets the time of a FIFO message that it dead-letters. So assume that it had waited for the queue's whole
 	// retention, or for the longest possible one if permission to read that is missing.
 	if fifo {
-		home, err := sqsclient.GetAttributes(ctx, q.Client, q.URL)
+		home, err := sqsconfig.GetAttributes(ctx, q.Client, q.URL)
 		if err != nil && awsclient.MissingPermission(err) == "" {
 			return nil, fmt.Errorf("sqsadmin: read the retention of %s: %w", path.Base(q.URL), err)
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/aws/ddbtable"
+	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
 )
 
 // A Report says what [Setup] found and did.
@@ -45,7 +45,7 @@ func (t *Table) setup(ctx context.Context) (Report, error) {
 		return rep, fmt.Errorf("creating it: %w", err)
 	}
 	rep.Created = err == nil
-	d, err := ddbtable.WaitUntilActive(ctx, t.describe, func(d *types.TableDescription) bool {
+	d, err := ddbinspect.WaitUntilActive(ctx, t.describe, func(d *types.TableDescription) bool {
 		return d.TableStatus == types.TableStatusActive
 	})
 	if err != nil {
@@ -89,7 +89,7 @@ func (t *Table) ensureTTL(ctx context.Context, rep *Report) error {
 		rep.Problems = append(rep.Problems, checkTTL(d)...)
 	}
 	switch {
-	case ddbtable.IsUnsupported(err):
+	case ddbinspect.IsUnsupported(err):
 		rep.Warnings = append(rep.Warnings, "this server has no TTL: expired entries stay")
 		return nil
 	case err != nil:
@@ -112,7 +112,7 @@ func (t *Table) Check(ctx context.Context) error {
 		switch {
 		case err == nil:
 			problems = append(problems, checkTTL(ttl)...)
-		case !ddbtable.IsUnsupported(err):
+		case !ddbinspect.IsUnsupported(err):
 			return t.wrapError("check", classifyError(err))
 		}
 	}
@@ -146,7 +146,7 @@ func (t *Table) describeTTL(ctx context.Context) (*types.TimeToLiveDescription, 
 
 func checkTable(d *types.TableDescription) []string {
 	ours := createTableInput("")
-	return ddbtable.SchemaProblems(d, ours.KeySchema, ours.AttributeDefinitions)
+	return ddbinspect.SchemaProblems(d, ours.KeySchema, ours.AttributeDefinitions)
 }
 
 func checkTTL(d *types.TimeToLiveDescription) []string {

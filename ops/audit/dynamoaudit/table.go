@@ -18,9 +18,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
-	"github.com/claimonce/claimonce/internal/aws/ddbtable"
+	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -134,7 +134,7 @@ func (t *Table) batchWrite(ctx context.Context, puts []types.WriteRequest) error
 		if len(puts) == 0 {
 			return nil
 		}
-		if !retry.Sleep(ctx, retry.ExponentialDelay(firstWait, longestWait, try)) {
+		if !backoff.Sleep(ctx, backoff.ExponentialDelay(firstWait, longestWait, try)) {
 			return fmt.Errorf("%d entries are left unprocessed: %w", len(puts), ctx.Err())
 		}
 	}
@@ -196,7 +196,7 @@ func Open(ctx context.Context, table string, cfg Config, opts ...func(*config.Lo
 		return nil, err
 	}
 	d, err := t.describe(ctx)
-	if ddbtable.IsAccessDenied(err) || awsclient.IsOverloaded(err) {
+	if ddbinspect.IsAccessDenied(err) || awsclient.IsOverloaded(err) {
 		return t, nil
 	}
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/memqueue"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
@@ -89,7 +89,7 @@ func fakeProviderCall(takes time.Duration) func(ctx context.Context, key string)
 
 func sleepWithJitter(ctx context.Context, about time.Duration) {
 	if about > 0 {
-		retry.Sleep(ctx, retry.AddJitter(about))
+		backoff.Sleep(ctx, backoff.AddJitter(about))
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
 // A Contender is one of the compared ways to handle each message once, such as claimonce or an inbox table.
@@ -105,7 +105,7 @@ func (m costMeter) runContender(ctx context.Context, c Contender) (roundTrips in
 	pool.Close()
 	const sessions = `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = 'contender')`
 	for open := true; open && err == nil; {
-		retry.Sleep(ctx, 50*time.Millisecond)
+		backoff.Sleep(ctx, 50*time.Millisecond)
 		err = m.admin.QueryRow(ctx, sessions).Scan(&open)
 	}
 	return trips.Load(), err

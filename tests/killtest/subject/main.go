@@ -20,8 +20,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
-	"github.com/claimonce/claimonce/internal/testkit/fixture"
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -31,7 +31,7 @@ const clientTimeout = time.Second
 // maxLatency is the client's timeout, the provider's longest delay and a margin.
 const maxLatency = clientTimeout + fakebank.DefaultHold + time.Second
 
-func main() { fixture.RunUntilSignal("subject", run) }
+func main() { testsetup.RunUntilSignal("subject", run) }
 
 func run(ctx context.Context, args []string, stdout, _ io.Writer) error {
 	var p payoutHandlers
@@ -59,7 +59,7 @@ func run(ctx context.Context, args []string, stdout, _ io.Writer) error {
 	}
 	p.provider = fakebank.NewClient(*provider, clientTimeout, kill.WrapTransport(http.DefaultTransport))
 	p.tables = dynamodb.NewFromConfig(env)
-	cfg := fixture.ShortenTimeouts(consumer.Config{
+	cfg := testsetup.ShortenTimeouts(consumer.Config{
 		Operation: *operation,
 		Source:    kill.WrapSource(sqs.Queue(*queue, sqs.Config{WaitTime: time.Second})), // A short poll stops soon.
 		Store:     kill.WrapStore(dynamo.Table(*table)),
@@ -79,6 +79,6 @@ func run(ctx context.Context, args []string, stdout, _ io.Writer) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(stdout, fixture.RunningLine)
+	fmt.Fprintln(stdout, testsetup.RunningLine)
 	return w.Run(ctx)
 }

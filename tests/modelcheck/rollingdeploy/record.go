@@ -204,7 +204,7 @@ func describeRecord(rec *store.Record) string {
 	for _, m := range rec.Steps {
 		add(true, m.Name+" "+m.State.String())
 	}
-	add(rec.MayHaveEffect(), "may have an effect")
+	add(rec.MayHaveUnrecordedEffect(), "may have an effect")
 	add(!rec.Downstream.KeyExpiresAt.IsZero(), "relies on its key")
 	add(rec.Attention.Reasons != 0, "listed")
 	add(!rec.ExpiresAt.IsZero(), "expires")

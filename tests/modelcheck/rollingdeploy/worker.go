@@ -267,7 +267,7 @@ func (m *model) reportOutcomeNow(s worldState, report eventKind) {
 	// the record must not be in doubt, which could cost a needless lookup or an operator's time. AtMostOnce is left
 	// out, because it treats every plain error as an unknown outcome.
 	allInSteps := v.Handler == Call && v.Recovery != AtMostOnce || v.Handler.HasSteps() && v.Recovery.NeedsSteps()
-	noRequest := w.phase == running && w.stepsPassed == 0 && !before.MayHaveEffect()
+	noRequest := w.phase == running && w.stepsPassed == 0 && !before.MayHaveUnrecordedEffect()
 	if report == plainError && allInSteps && noRequest && m.entries[next.record].InDoubt() {
 		did.brokenInvariant = NoFalseDoubt
 	}

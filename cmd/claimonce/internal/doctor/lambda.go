@@ -11,11 +11,11 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/lambda/types"
 	sqstypes "github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/internal/aws/sqsclient"
+	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
 )
 
 // checkLambda compares a Lambda function's timeout and its event source mappings with the queue.
-func (c *checker) checkLambda(ctx context.Context, queue sqsclient.QueueAttributes) {
+func (c *checker) checkLambda(ctx context.Context, queue sqsconfig.QueueAttributes) {
 	timeout, mappings, err := c.readLambdaConfig(ctx)
 	if err != nil {
 		c.addErrorFindingIf(true, fmt.Sprintf("the function %s cannot be checked: %v", c.LambdaFunction, err),

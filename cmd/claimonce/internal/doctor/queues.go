@@ -11,14 +11,14 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/internal/aws/sqsclient"
+	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 )
 
 // checkQueues compares the queue, its dead-letter queue and the worker. It skips what the worker's own startup check
 // (Consumer.Check) finds, because the doctor runs that too.
 func (c *checker) checkQueues(ctx context.Context, url string, source *sqs.Source) {
-	queue, err := sqsclient.GetAttributes(ctx, c.Worker.SQS, url)
+	queue, err := sqsconfig.GetAttributes(ctx, c.Worker.SQS, url)
 	if err != nil {
 		c.addErrorFindingIf(true, c.Worker.WrapQueueError(c.Worker.Queue, err).Error(), "")
 		return
@@ -38,7 +38,7 @@ func (c *checker) checkQueues(ctx context.Context, url string, source *sqs.Sourc
 	if deadURL == "" {
 		return
 	}
-	dead, err := sqsclient.GetAttributes(ctx, c.Worker.SQS, deadURL)
+	dead, err := sqsconfig.GetAttributes(ctx, c.Worker.SQS, deadURL)
 	if err != nil { // The worker's own check reports all but a missing permission.
 		c.reportIfDenied(err, false, "the dead-letter queue", "its settings were not checked")
 		return
@@ -58,7 +58,7 @@ const (
 	maxVisibilityInLeases = 5
 )
 
-func (c *checker) checkMaxReceiveCount(q sqsclient.QueueAttributes) {
+func (c *checker) checkMaxReceiveCount(q sqsconfig.QueueAttributes) {
 	attempts := cmp.Or(c.Dedupe.MaxAttempts, engine.DefaultMaxAttempts)
 	var policy struct {
 		Max json.Number `json:"maxReceiveCount"`
@@ -79,7 +79,7 @@ func (c *checker) checkMaxReceiveCount(q sqsclient.QueueAttributes) {
 	}
 }
 
-func (c *checker) checkSourceQueue(q sqsclient.QueueAttributes) {
+func (c *checker) checkSourceQueue(q sqsconfig.QueueAttributes) {
 	c.checkMaxReceiveCount(q)
 	retention := q.Duration(types.QueueAttributeNameMessageRetentionPeriod)
 	c.addErrorFindingIf(retention > 0 && retention < 24*time.Hour,
@@ -107,7 +107,7 @@ func (c *checker) checkSourceQueue(q sqsclient.QueueAttributes) {
 		"look for consumers that hold messages for a long time")
 }
 
-func (c *checker) checkDeadLetterQueue(queue, dead sqsclient.QueueAttributes) {
+func (c *checker) checkDeadLetterQueue(queue, dead sqsconfig.QueueAttributes) {
 	size := queue.Int(types.QueueAttributeNameMaximumMessageSize)
 	dlqSize := dead.Int(types.QueueAttributeNameMaximumMessageSize)
 	c.addErrorFindingIf(dlqSize > 0 && dlqSize < size,

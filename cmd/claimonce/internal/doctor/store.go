@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/aws/ddbtable"
+	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/stdext/timeparse"
@@ -94,7 +94,7 @@ func (c *checker) sampleStore(ctx context.Context, records store.Capabilities) {
 			return
 		}
 		cause := err.Error()
-		item, known := errors.AsType[*ddbtable.CorruptItemError](err)
+		item, known := errors.AsType[*ddbinspect.CorruptItemError](err)
 		if known {
 			cause = "its " + item.Attribute + " " + item.Problem
 		}

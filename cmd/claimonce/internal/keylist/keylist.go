@@ -16,7 +16,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/claimonce/claimonce/internal/idempotency/keyenc"
+	"github.com/claimonce/claimonce/internal/idempotency/keyescape"
 	"github.com/claimonce/claimonce/internal/stdext/csvtable"
 	"github.com/claimonce/claimonce/store"
 )
@@ -160,7 +160,7 @@ func Write(w io.Writer, keys []store.Key) error {
 // CheckEncoding rejects the spellings that a worker may not use. A worker percent-encodes the ids that it takes from a
 // body or a function. A record under the unencoded id would stop no duplicate, and nobody would notice.
 func (o Options) CheckEncoding(key store.Key) error {
-	err := key.Validate(keyenc.ExtraCharacters + o.KeyCharacters)
+	err := key.Validate(keyescape.ExtraCharacters + o.KeyCharacters)
 	// Don't advise encoding a comma, which joins the fields of a composite key, or a quote, which is probably left over
 	// from CSV quoting. err already explains the quote.
 	if char, spelling := firstCharNeedingEscape(key.ID, encodeKey, `,"`+o.KeyCharacters); char != "" {
@@ -177,18 +177,18 @@ func (o Options) CheckEncoding(key store.Key) error {
 	if strings.TrimSpace(key.Tenant) != key.Tenant {
 		return errors.New("its tenant begins or ends with a space; remove that, or add --exact-tenants")
 	}
-	if char, spelling := firstCharNeedingEscape(key.Tenant, keyenc.EncodeTenant, ""); char != "" {
+	if char, spelling := firstCharNeedingEscape(key.Tenant, keyescape.EncodeTenant, ""); char != "" {
 		return fmt.Errorf("if your worker takes tenants from the body or a function, write %s for %q, as "+
 			"docs/keys.md says. Otherwise add --exact-tenants", spelling, char)
 	}
 	return nil
 }
 
-func encodeKey(id string) string { return keyenc.EncodeKey(id) }
+func encodeKey(id string) string { return keyescape.EncodeKey(id) }
 
 // firstCharNeedingEscape returns the first character that encode would have changed and that is not allowed, or "".
 func firstCharNeedingEscape(text string, encode func(string) string, allowed string) (char, spelling string) {
-	for rest := keyenc.StripEscapes(text); rest != ""; rest = rest[len(char):] {
+	for rest := keyescape.StripEscapes(text); rest != ""; rest = rest[len(char):] {
 		_, size := utf8.DecodeRuneInString(rest)
 		char = rest[:size]
 		if spelling = encode(char); spelling != char && !strings.Contains(allowed, char) {

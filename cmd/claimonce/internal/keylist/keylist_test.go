@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/keylist"
-	"github.com/claimonce/claimonce/internal/idempotency/keyenc"
+	"github.com/claimonce/claimonce/internal/idempotency/keyescape"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -81,7 +81,7 @@ func TestAcceptsEachSpellingOfAWorker(t *testing.T) {
 	for _, id := range []string{"50%off", "a~b", "café 1", "a,b", "\xff", "شركة"} {
 		for _, long := range []string{"", strings.Repeat("#", 300), "x" + strings.Repeat("#", 300)} {
 			key := store.Key{
-				Tenant: keyenc.EncodeTenant(id + long), Operation: "refund", ID: keyenc.EncodeKey(id+long, "1"),
+				Tenant: keyescape.EncodeTenant(id + long), Operation: "refund", ID: keyescape.EncodeKey(id+long, "1"),
 			}
 			var text strings.Builder
 			if err := keylist.Write(&text, []store.Key{key}); err != nil {

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/idemhttp/retryhttp"
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -42,7 +42,7 @@ func (s *shopHarness) runChaosTest(ctx context.Context, n int, stdout, stderr io
 		}
 		if i%100 == 0 || i == n {
 			fmt.Fprintf(stderr, "%d payments started, %d processes killed\n", i, i)
-			retry.Sleep(ctx, 1500*time.Millisecond) // Some workers must live long enough to meet a timeout.
+			backoff.Sleep(ctx, 1500*time.Millisecond) // Some workers must live long enough to meet a timeout.
 		}
 	}
 	recoveryErr := s.awaitRecovery(ctx, c)
@@ -65,7 +65,7 @@ func (s *shopHarness) runChaosTest(ctx context.Context, n int, stdout, stderr io
 func (s *shopHarness) addFaults() {
 	s.network.lossPercent.Store(apiLossPercent)
 	// Without latency, a payment would be over before the next kill.
-	latency := func(ctx context.Context, _ awstest.Call) { retry.Sleep(ctx, retry.FullJitter(4*time.Millisecond)) }
+	latency := func(ctx context.Context, _ awstest.Call) { backoff.Sleep(ctx, backoff.FullJitter(4*time.Millisecond)) }
 	for _, operation := range []string{"PutItem", "SendMessageBatch", "DeleteMessageBatch"} {
 		drop := awstest.DropResponse(operation)
 		drop.Match = func(awstest.Call) bool { return rand.N(100) < awsLossPercent }
@@ -89,9 +89,9 @@ func (s *shopHarness) payAndKill(ctx context.Context, c *simulatedCustomers, i i
 	case 0: // a double click
 		c.payAsync(ctx, 0, key, card)
 	case 1: // a reload
-		c.payAsync(ctx, retry.FullJitter(10*time.Second), key, card)
+		c.payAsync(ctx, backoff.FullJitter(10*time.Second), key, card)
 	}
-	if !retry.Sleep(ctx, retry.FullJitter(killWithin)) {
+	if !backoff.Sleep(ctx, backoff.FullJitter(killWithin)) {
 		return ctx.Err()
 	}
 	victims := []string{partAPI, partAPI, partWorker, partWorker, partProvider}
@@ -110,7 +110,7 @@ func (s *shopHarness) awaitRecovery(ctx context.Context, c *simulatedCustomers) 
 			return err
 		}
 		hopeless := dead > 0 || compareReceipts(nil, charges).DoubleCharges > 0
-		if hopeless || time.Now().After(deadline) || !retry.Sleep(ctx, time.Second) {
+		if hopeless || time.Now().After(deadline) || !backoff.Sleep(ctx, time.Second) {
 			return fmt.Errorf("gave up: %d customers waiting, %d messages queued, %d dead", waiting, queued, dead)
 		}
 	}
@@ -138,10 +138,10 @@ func (c *simulatedCustomers) payAsync(ctx context.Context, delay time.Duration, 
 	c.waiting.Add(1)
 	c.visits.Go(func() {
 		defer c.waiting.Add(-1)
-		retry.Sleep(ctx, delay)
+		backoff.Sleep(ctx, delay)
 		p, err := c.callShopAPI(ctx, http.MethodPost, "/payments", key,
 			fmt.Sprintf(`{"item":"coffee","card":%q}`, card))
-		for err == nil && p.Status != "paid" && p.Status != "failed" && retry.Sleep(ctx, 2*time.Second) {
+		for err == nil && p.Status != "paid" && p.Status != "failed" && backoff.Sleep(ctx, 2*time.Second) {
 			p, err = c.callShopAPI(ctx, http.MethodGet, "/payments/"+key, key, "")
 		}
 		c.mu.Lock()
@@ -163,7 +163,7 @@ func (c *simulatedCustomers) callShopAPI(
 	req.Header.Set("Idempotency-Key", key)
 	req.Header.Set("Cookie", customerCookie+"=buyer-of-"+key)
 	resp, err := c.http.Do(req)
-	if errors.Is(err, retryhttp.ErrUnknown) && retry.Sleep(ctx, time.Second) {
+	if errors.Is(err, retryhttp.ErrUnknown) && backoff.Sleep(ctx, time.Second) {
 		return c.callShopAPI(ctx, method, path, key, body)
 	} else if err != nil {
 		return p, err

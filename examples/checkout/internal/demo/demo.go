@@ -18,11 +18,11 @@ import (
 	"net/http"
 	"os"
 
-	"github.com/claimonce/claimonce/internal/testkit/fixture"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 )
 
 // Main is the main function of all four processes.
-func Main() { fixture.RunUntilSignal("checkout", run) }
+func Main() { testsetup.RunUntilSignal("checkout", run) }
 
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if settings := os.Getenv(envChild); settings != "" {

@@ -22,7 +22,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/examples/checkout/shop"
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
-	"github.com/claimonce/claimonce/internal/testkit/fixture"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 )
 
 var errCrashed = errors.New("ended by itself")
@@ -144,7 +144,7 @@ func runChild(ctx context.Context, settings string) error {
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	switch c.Part {
 	case partAPI:
-		api, err := s.API(ctx, fixture.ShortenLease(dedupe.Config{Logger: logger}))
+		api, err := s.API(ctx, testsetup.ShortenLease(dedupe.Config{Logger: logger}))
 		if err != nil {
 			return err
 		}
@@ -169,10 +169,10 @@ func runWorker(ctx context.Context, cfg consumer.Config, logger *slog.Logger, gu
 	if guess {
 		cfg.Recovery = dedupe.AtLeastOnce()
 	}
-	c, err := consumer.New(fixture.ShortenTimeouts(cfg))
+	c, err := consumer.New(testsetup.ShortenTimeouts(cfg))
 	if err != nil {
 		return err
 	}
-	fmt.Println(fixture.RunningLine)
+	fmt.Println(testsetup.RunningLine)
 	return c.Run(ctx)
 }

@@ -21,7 +21,7 @@ import (
 
 	"github.com/claimonce/claimonce/examples/checkout/shop"
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
-	"github.com/claimonce/claimonce/internal/testkit/fixture"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -122,7 +122,7 @@ func (s *shopHarness) startFakeAWS(ctx context.Context) (queueURL string, err er
 	if err != nil {
 		return "", err
 	}
-	queueURL, _, queueErr := fixture.MakeQueues(ctx, sqs.NewFromConfig(env), queueName, "replies")
+	queueURL, _, queueErr := testsetup.MakeQueues(ctx, sqs.NewFromConfig(env), queueName, "replies")
 	_, tableErr := dynamo.Setup(ctx, dynamodb.NewFromConfig(env), table)
 	return queueURL, errors.Join(queueErr, tableErr)
 }

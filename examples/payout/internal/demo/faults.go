@@ -53,23 +53,23 @@ func (t faultyTable) Save(ctx context.Context, p pay.Payout) error {
 	return err
 }
 
-// A process stands for one worker process. After its crash, its goroutines can write no record, settle no message and
-// order no transfer. For everybody else, that is the same as SIGKILL.
-type process struct {
+// A crashableWorker stands for one worker process. After its crash, its goroutines can write no record, settle no
+// message and order no transfer. For everybody else, that is the same as SIGKILL.
+type crashableWorker struct {
 	crashed atomic.Bool
 	stop    context.CancelFunc
 }
 
-func (p *process) crash() error {
-	p.crashed.Store(true)
-	p.stop()
+func (w *crashableWorker) crash() error {
+	w.crashed.Store(true)
+	w.stop()
 	return errCrashed
 }
 
 // crashableBank is a process's connection to the bank.
 type crashableBank struct {
 	*fakeBank
-	*process
+	*crashableWorker
 
 	payoutIDs *sync.Map // by reference, also of requests that never arrived
 }
@@ -110,7 +110,7 @@ func (b crashableBank) Find(ctx context.Context, reference string) (id string, f
 // crashableStore is a process's connection to claimonce's records.
 type crashableStore struct {
 	store.Store
-	*process
+	*crashableWorker
 }
 
 func (s crashableStore) CompareAndSwap(
@@ -125,7 +125,7 @@ func (s crashableStore) CompareAndSwap(
 // crashableSource is a process's connection to the queue. After a crash, its messages wait for the visibility timeout.
 type crashableSource struct {
 	queue.Source
-	*process
+	*crashableWorker
 }
 
 func (s crashableSource) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (moved bool, err error) {

@@ -111,7 +111,7 @@ func (sim *simulation) advanceUntilPaid(ctx context.Context) error {
 			if p.Status == pay.Paid {
 				delete(unpaid, id)
 			}
-			if err := sim.advance(ctx, p); err != nil {
+			if err := sim.simulateNextPayoutEvent(ctx, p); err != nil {
 				return err
 			}
 		}
@@ -119,7 +119,7 @@ func (sim *simulation) advanceUntilPaid(ctx context.Context) error {
 	return nil
 }
 
-func (sim *simulation) advance(ctx context.Context, p pay.Payout) error {
+func (sim *simulation) simulateNextPayoutEvent(ctx context.Context, p pay.Payout) error {
 	switch p.Status {
 	case pay.Requested:
 		return sim.resolveIfStuck(ctx, p.Order)
@@ -156,7 +156,7 @@ func (sim *simulation) superviseWorker(ctx context.Context) error {
 		processCtx, stop := context.WithCancel(ctx)
 		failed := make(chan error, 1)
 		processes.Go(func() {
-			if err := sim.runWorker(processCtx, &process{stop: stop}); processCtx.Err() == nil {
+			if err := sim.runWorker(processCtx, &crashableWorker{stop: stop}); processCtx.Err() == nil {
 				failed <- err
 			}
 		})
@@ -170,7 +170,7 @@ func (sim *simulation) superviseWorker(ctx context.Context) error {
 	return nil
 }
 
-func (sim *simulation) runWorker(ctx context.Context, p *process) error {
+func (sim *simulation) runWorker(ctx context.Context, p *crashableWorker) error {
 	source, err := sim.newSource()
 	if err != nil {
 		return err

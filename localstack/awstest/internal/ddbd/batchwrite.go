@@ -111,7 +111,7 @@ func (s *Server) prepareBatchWrite(table string, r writeRequest) (*validatedItem
 		kind = kindDelete
 		in.Key = r.DeleteRequest.Key
 	}
-	m, err := s.prepareItemWrite(kind, in)
+	m, err := s.parseAndValidateItemWrite(kind, in)
 	if err != nil {
 		return nil, err
 	}

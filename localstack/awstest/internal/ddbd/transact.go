@@ -118,7 +118,7 @@ func (s *Server) prepareTransaction(in *transactWriteInput) (*transaction, error
 		if payload > maxTransactBytes {
 			return nil, validationError("Transaction payload size cannot exceed %d bytes", maxTransactBytes)
 		}
-		m, err := s.prepareItemWrite(kind, w)
+		m, err := s.parseAndValidateItemWrite(kind, w)
 		if err != nil {
 			return nil, err
 		}

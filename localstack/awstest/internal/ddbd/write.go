@@ -47,7 +47,7 @@ func checkReturnNoneOrAllOld(mode string) error {
 }
 
 func (s *Server) writeSingleItem(kind itemWriteKind, in *writeInput) (any, error) {
-	m, err := s.prepareItemWrite(kind, in)
+	m, err := s.parseAndValidateItemWrite(kind, in)
 	if err != nil {
 		return nil, err
 	}
@@ -156,8 +156,8 @@ type validatedItemWrite struct {
 	returnOld bool // in a failed condition's error
 }
 
-// prepareItemWrite validates everything that does not depend on the key or the stored item.
-func (s *Server) prepareItemWrite(kind itemWriteKind, in *writeInput) (*validatedItemWrite, error) {
+// parseAndValidateItemWrite validates everything that does not depend on the key or the stored item.
+func (s *Server) parseAndValidateItemWrite(kind itemWriteKind, in *writeInput) (*validatedItemWrite, error) {
 	if err := in.check(kind); err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
 // Migrate adds what the table lacks, and returns the names of the files and indexes that it has added.
@@ -89,7 +89,7 @@ func (s Schema) runMigrationFile(ctx context.Context, pool *pgxpool.Pool, file s
 			_, err := tx.Exec(ctx, setLockTimeoutSQL+string(statements))
 			return err
 		})
-		if SQLState(err) != codeLockNotAvailable || try == maxLockTries || !retry.Sleep(ctx, lockRetryInterval) {
+		if SQLState(err) != codeLockNotAvailable || try == maxLockTries || !backoff.Sleep(ctx, lockRetryInterval) {
 			return err
 		}
 	}
@@ -131,7 +131,7 @@ func lockMigrations(ctx context.Context, pool *pgxpool.Pool) (unlock func(), err
 		if locked {
 			return unlock, nil
 		}
-		if err == nil && !retry.Sleep(ctx, pollEvery) {
+		if err == nil && !backoff.Sleep(ctx, pollEvery) {
 			err = fmt.Errorf("another process is still migrating: %w", ctx.Err())
 		}
 		if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/claimonce/claimonce/internal/stdext/retry"
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -191,7 +191,7 @@ func RunSweeper(ctx context.Context, logger *slog.Logger, sweep func(context.Con
 		if _, err := sweep(ctx); err != nil && ctx.Err() == nil {
 			logger.ErrorContext(ctx, "expired rows were not deleted; the next try is in a minute", "err", err)
 		}
-		if !retry.Sleep(ctx, retry.AddJitter(time.Minute)) {
+		if !backoff.Sleep(ctx, backoff.AddJitter(time.Minute)) {
 			return
 		}
 	}

@@ -39,14 +39,15 @@ func (p *parser) checkFunction(name string, args []Operand) bool {
 	case name == fnExists || name == fnNotExists || name == fnSize:
 		want = 1
 	case isUpdateFunction(name):
-		p.recordError(rankMisuse, errorf("The function is not allowed in a condition expression; function: %s", name))
+		p.recordError(priorityMisusedFunction,
+			errorf("The function is not allowed in a condition expression; function: %s", name))
 		return false
 	case !isConditionFunction(name):
-		p.recordError(rankFunction, errorf("Invalid function name; function: %s", name))
+		p.recordError(priorityUnknownFunction, errorf("Invalid function name; function: %s", name))
 		return false
 	}
 	if len(args) != want {
-		p.recordError(rankOperands, operandCountError(name, len(args)))
+		p.recordError(priorityInvalidOperands, operandCountError(name, len(args)))
 		return false
 	}
 	if want == 2 {
@@ -65,18 +66,18 @@ func (p *parser) checkArguments(name string, args []Operand) {
 	switch name {
 	case fnExists, fnNotExists:
 		if _, ok := args[0].(Path); !ok {
-			p.recordError(rankTypes, requiresPathError(name))
+			p.recordError(priorityWrongOperandType, requiresPathError(name))
 		}
 	case fnBeginsWith:
 		for _, arg := range args {
 			if k := staticOperandType(arg); k != attr.KindNone && k != attr.KindS && k != attr.KindB {
-				p.recordError(rankTypes, wrongTypeError(name, k.String()))
+				p.recordError(priorityWrongOperandType, wrongTypeError(name, k.String()))
 			}
 		}
 	case fnSize:
 		switch k := staticOperandType(args[0]); k {
 		case attr.KindN, attr.KindBOOL, attr.KindNULL:
-			p.recordError(rankTypes, wrongTypeError(name, k.String()))
+			p.recordError(priorityWrongOperandType, wrongTypeError(name, k.String()))
 		}
 	case fnType:
 		p.checkTypeName(args[1])
@@ -87,11 +88,11 @@ func (p *parser) checkTypeName(arg Operand) {
 	l, ok := arg.(Literal)
 	switch {
 	case !ok:
-		p.recordError(rankTypes, wrongTypeError(fnType, "{NS,SS,L,BS,N,M,B,BOOL,NULL,S}"))
+		p.recordError(priorityWrongOperandType, wrongTypeError(fnType, "{NS,SS,L,BS,N,M,B,BOOL,NULL,S}"))
 	case l.Val.Exists() && l.Val.Kind != attr.KindS:
-		p.recordError(rankTypes, wrongTypeError(fnType, l.Val.Kind.String()))
+		p.recordError(priorityWrongOperandType, wrongTypeError(fnType, l.Val.Kind.String()))
 	case l.Val.Exists() && attr.ParseKind(l.Val.Str) == attr.KindNone:
-		p.recordError(rankTypes, errorf(
+		p.recordError(priorityWrongOperandType, errorf(
 			"Invalid attribute type name found; type: %s, valid types: {B,NULL,SS,BOOL,L,BS,N,NS,S,M}", l.Val.Str))
 	}
 }
@@ -125,9 +126,10 @@ func (p *parser) checkOrderableTypes(op string, operands ...Operand) {
 		switch k := staticOperandType(o); k {
 		case attr.KindNone, attr.KindS, attr.KindN, attr.KindB:
 		default:
-			p.recordError(rankTypes, errorf("Incorrect operand type for operator or function; operator: %s, "+
-				"operand type: %s",
-				op, k))
+			p.recordError(priorityWrongOperandType,
+				errorf("Incorrect operand type for operator or function; operator: %s, "+
+					"operand type: %s",
+					op, k))
 		}
 	}
 }
@@ -136,7 +138,7 @@ func (p *parser) checkDistinctOperands(op string, x, y Operand) {
 	a, okA := x.(Path)
 	b, okB := y.(Path)
 	if okA && okB && p.err == nil && slices.Equal(a, b) {
-		p.recordError(rankDistinct, errorf(
+		p.recordError(priorityIdenticalOperands, errorf(
 			"The first operand must be distinct from the remaining operands for this operator or function; "+
 				"operator: %s, first operand: %s", op, a))
 	}
@@ -155,7 +157,7 @@ func (p *parser) checkBetweenBounds(lo, hi Operand) {
 		problem = "upper bound to be greater than or equal to lower bound"
 	}
 	if problem != "" {
-		p.recordError(rankTypes, errorf("The BETWEEN operator requires %s; lower bound operand: "+
+		p.recordError(priorityWrongOperandType, errorf("The BETWEEN operator requires %s; lower bound operand: "+
 			"AttributeValue: %s, upper bound operand: AttributeValue: %s",
 			problem, formatValue(a.Val), formatValue(b.Val)))
 	}

@@ -27,7 +27,7 @@ type conditionOrOperand struct {
 func (p *parser) asCondition(n conditionOrOperand) Condition {
 	if n.cond == nil {
 		if _, ok := n.operand.(SizeFunction); ok {
-			p.recordError(rankMisuse, misusedFunctionError("size"))
+			p.recordError(priorityMisusedFunction, misusedFunctionError("size"))
 		} else {
 			p.syntaxError()
 		}
@@ -40,7 +40,7 @@ func (p *parser) asCondition(n conditionOrOperand) Condition {
 func (p *parser) asOperand(n conditionOrOperand) Operand {
 	if n.operand == nil {
 		if f, ok := n.cond.(ConditionFunction); ok {
-			p.recordError(rankMisuse, misusedFunctionError(f.Name))
+			p.recordError(priorityMisusedFunction, misusedFunctionError(f.Name))
 		} else {
 			p.syntaxError()
 		}
@@ -138,8 +138,9 @@ func (p *parser) parseIn(n conditionOrOperand) conditionOrOperand {
 	list := p.parseArguments()
 	p.operators++
 	if len(list) > maxInOperands {
-		p.recordError(rankLimits, errorf("The IN operator is provided with too many operands; number of operands: %d",
-			len(list)))
+		p.recordError(priorityLimitExceeded,
+			errorf("The IN operator is provided with too many operands; number of operands: %d",
+				len(list)))
 	}
 	return conditionOrOperand{cond: In{x, list}}
 }
@@ -162,7 +163,7 @@ func (p *parser) parsePrimary() conditionOrOperand {
 		n := p.parseOr()
 		p.expect(")")
 		if n.parens {
-			p.recordError(rankParens, errorf("The expression has redundant parentheses;"))
+			p.recordError(priorityRedundantParens, errorf("The expression has redundant parentheses;"))
 		}
 		n.parens = true
 		return n

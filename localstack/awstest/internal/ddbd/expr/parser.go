@@ -23,17 +23,17 @@ const (
 type errorPriority uint8
 
 const (
-	rankParens errorPriority = iota
-	rankFunction
-	rankMisuse
-	rankReserved
-	rankSection
-	rankUndefined
-	rankPaths
-	rankOperands
-	rankDistinct
-	rankTypes
-	rankLimits
+	priorityRedundantParens errorPriority = iota
+	priorityUnknownFunction
+	priorityMisusedFunction
+	priorityReservedWord
+	priorityRepeatedClause
+	priorityUndefinedPlaceholder
+	priorityConflictingPaths
+	priorityInvalidOperands
+	priorityIdenticalOperands
+	priorityWrongOperandType
+	priorityLimitExceeded
 	numRanks
 )
 
@@ -148,8 +148,9 @@ func (p *parser) parsePath() Path {
 			p.expect("]")
 		default:
 			if len(path) > maxPathDepth {
-				p.recordError(rankLimits, errorf("The document path has too many nesting elements; nesting levels: %d",
-					len(path)))
+				p.recordError(priorityLimitExceeded,
+					errorf("The document path has too many nesting elements; nesting levels: %d",
+						len(path)))
 			}
 			return path
 		}
@@ -163,7 +164,7 @@ func (p *parser) parseName() PathElement {
 		p.next()
 		name, ok := p.params.names[t.text]
 		if !ok {
-			p.recordError(rankUndefined, errorf(
+			p.recordError(priorityUndefinedPlaceholder, errorf(
 				"An expression attribute name used in the document path is not defined; attribute name: %s", t.text))
 		}
 		p.params.usedNames[t.text] = true
@@ -171,7 +172,8 @@ func (p *parser) parseName() PathElement {
 	case t.kind == tokWord && !isGrammarKeyword(t):
 		p.next()
 		if isReservedWord(t.text) {
-			p.recordError(rankReserved, errorf("Attribute name is a reserved keyword; reserved keyword: %s", t.text))
+			p.recordError(priorityReservedWord,
+				errorf("Attribute name is a reserved keyword; reserved keyword: %s", t.text))
 		}
 		return PathElement{Name: t.text}
 	default:
@@ -189,7 +191,8 @@ func (p *parser) parseIndex() PathElement {
 	p.next()
 	n, err := strconv.ParseUint(t.text, 10, 31)
 	if err != nil {
-		p.recordError(rankLimits, errorf("List index is not within the allowable range; index: [%s]", t.text))
+		p.recordError(priorityLimitExceeded,
+			errorf("List index is not within the allowable range; index: [%s]", t.text))
 	}
 	return PathElement{Index: int(n)}
 }
@@ -199,7 +202,7 @@ func (p *parser) parseLiteral() Literal {
 	t := p.next()
 	v, ok := p.params.values[t.text]
 	if !ok {
-		p.recordError(rankUndefined,
+		p.recordError(priorityUndefinedPlaceholder,
 			errorf("An expression attribute value used in expression is not defined; attribute value: %s", t.text))
 	}
 	p.params.usedValues[t.text] = true

@@ -99,7 +99,7 @@ func (p *Placeholders) ParseProjection(text string) (*Projection, error) {
 	for ps.accept(",") {
 		paths = append(paths, ps.parsePath())
 	}
-	ps.recordError(rankPaths, checkPathConflicts(paths))
+	ps.recordError(priorityConflictingPaths, checkPathConflicts(paths))
 	if err := ps.finish(); err != nil {
 		return nil, invalidParameterError(parameter, err)
 	}

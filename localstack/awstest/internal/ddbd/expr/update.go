@@ -43,7 +43,7 @@ func (p *Placeholders) ParseUpdate(text string) (*Update, error) {
 	for first := true; first || ps.peek().kind != tokEOF; first = false {
 		ps.parseClause(u)
 	}
-	ps.recordError(rankPaths, checkPathConflicts(u.Paths()))
+	ps.recordError(priorityConflictingPaths, checkPathConflicts(u.Paths()))
 	if err := ps.finish(); err != nil {
 		return nil, invalidParameterError(parameter, err)
 	}
@@ -71,7 +71,8 @@ func (p *parser) parseClause(u *Update) {
 
 func (p *parser) parseActions(section string, list *[]UpdateAction, parse func() UpdateAction) {
 	if len(*list) > 0 {
-		p.recordError(rankSection, errorf("The %q section can only be used once in an update expression;", section))
+		p.recordError(priorityRepeatedClause,
+			errorf("The %q section can only be used once in an update expression;", section))
 	}
 	*list = append(*list, parse())
 	for p.accept(",") {
@@ -99,7 +100,7 @@ func (p *parser) parseSetValue() Operand {
 		y := p.rejectArithmetic(p.parseSetOperand())
 		for _, o := range []Operand{x, y} {
 			if k := staticOperandType(o).String(); k != "" && k != "N" {
-				p.recordError(rankTypes, wrongTypeError(op, k))
+				p.recordError(priorityWrongOperandType, wrongTypeError(op, k))
 			}
 		}
 		return Arithmetic{Minus: op == "-", X: x, Y: y}
@@ -118,7 +119,7 @@ func (p *parser) rejectArithmetic(o Operand) Operand {
 func (p *parser) parseSetArgument() Operand {
 	o := p.rejectArithmetic(p.parseSetOperand())
 	if _, ok := o.(ListAppend); ok {
-		p.recordError(rankMisuse, misusedFunctionError(fnListAppend))
+		p.recordError(priorityMisusedFunction, misusedFunctionError(fnListAppend))
 	}
 	return o
 }
@@ -151,22 +152,23 @@ func (p *parser) parseSetFunction() Operand {
 	p.operators++
 	switch {
 	case isConditionFunction(name):
-		p.recordError(rankMisuse, errorf("The function is not allowed in an update expression; function: %s", name))
+		p.recordError(priorityMisusedFunction,
+			errorf("The function is not allowed in an update expression; function: %s", name))
 	case !isUpdateFunction(name):
-		p.recordError(rankFunction, errorf("Invalid function name; function: %s", name))
+		p.recordError(priorityUnknownFunction, errorf("Invalid function name; function: %s", name))
 	case len(args) != 2:
-		p.recordError(rankTypes, operandCountError(name, len(args)))
+		p.recordError(priorityWrongOperandType, operandCountError(name, len(args)))
 	case name == fnListAppend:
 		for _, arg := range args {
 			if k := staticOperandType(arg).String(); k != "" && k != "L" {
-				p.recordError(rankTypes, wrongTypeError(name, k))
+				p.recordError(priorityWrongOperandType, wrongTypeError(name, k))
 			}
 		}
 		return ListAppend{args[0], args[1]}
 	default:
 		path, ok := args[0].(Path)
 		if !ok {
-			p.recordError(rankTypes, requiresPathError(name))
+			p.recordError(priorityWrongOperandType, requiresPathError(name))
 		}
 		return IfNotExists{path, args[1]}
 	}
@@ -183,7 +185,7 @@ func (p *parser) parseAddOrDelete(section string) UpdateAction {
 	p.operators++
 	l := p.parseLiteral()
 	if l.Val.Exists() && !l.Val.IsSetType() && (section != "ADD" || l.Val.Kind.String() != "N") {
-		p.recordError(rankOperands, errorf("Incorrect operand type for operator or function; "+
+		p.recordError(priorityInvalidOperands, errorf("Incorrect operand type for operator or function; "+
 			"operator: %s, operand type: %s, typeSet: ALLOWED_FOR_%s_OPERAND",
 			section, typeName(l.Val.Kind), section))
 	}

@@ -1,0 +1,53 @@
+// Package inheritedlog is the default logger of adapters, which are opened before the consumer whose
+// logger they inherit.
+package inheritedlog
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"sync/atomic"
+)
+
+// New returns a logger that writes to [slog.Default] until [SetTarget] is called.
+func New() *slog.Logger { return slog.New(&inheritedLoggerHandler{}) }
+
+// SetTarget sends all later records of late to target.
+// It does nothing if late is bound already or does not come from [New]. It is safe for concurrent use.
+func SetTarget(late, target *slog.Logger) {
+	if h, ok := late.Handler().(*inheritedLoggerHandler); ok {
+		h.target.CompareAndSwap(nil, target)
+	}
+}
+
+// SetTargetFunc returns a function that calls [SetTarget] on late. An adapter offers it as InheritLogger in its
+// capabilities, and the consumer calls it with its own logger.
+func SetTargetFunc(late *slog.Logger) func(*slog.Logger) {
+	return func(target *slog.Logger) { SetTarget(late, target) }
+}
+
+type inheritedLoggerHandler struct{ target atomic.Pointer[slog.Logger] }
+
+func (h *inheritedLoggerHandler) delegate() slog.Handler {
+	return cmp.Or(h.target.Load(), slog.Default()).Handler()
+}
+
+// Enabled implements [slog.Handler].
+func (h *inheritedLoggerHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	return h.delegate().Enabled(ctx, level)
+}
+
+// Handle implements [slog.Handler].
+func (h *inheritedLoggerHandler) Handle(ctx context.Context, r slog.Record) error {
+	return h.delegate().Handle(ctx, r)
+}
+
+// WithAttrs implements [slog.Handler].
+func (h *inheritedLoggerHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return h.delegate().WithAttrs(attrs)
+}
+
+// WithGroup implements [slog.Handler].
+func (h *inheritedLoggerHandler) WithGroup(name string) slog.Handler {
+	return h.delegate().WithGroup(name)
+}

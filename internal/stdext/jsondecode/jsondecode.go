@@ -1,0 +1,239 @@
+// Package jsondecode decodes exactly one JSON value. Its errors never quote the input, which may be secret.
+package jsondecode
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// Decode keeps numbers exact: inside an interface they become [json.Number], not float64.
+func Decode[T any](body []byte) (T, error) {
+	var v, zero T
+	if err := decodeInto(&v, body); err != nil {
+		return zero, err
+	}
+	return v, nil
+}
+
+func decodeInto(v any, body []byte) error {
+	dec := json.NewDecoder(bytes.NewReader(body))
+	dec.UseNumber()
+	if err := dec.Decode(v); err != nil {
+		return redactError(err)
+	}
+	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
+		return errors.New("data after the JSON value")
+	}
+	return nil
+}
+
+// ErrNoMatchingField says that a struct has no field for any member of a non-empty object.
+var ErrNoMatchingField = errors.New("no member of the JSON object fits a field of the handler's type")
+
+// BodyDecodeFunc returns [Decode] for the message bodies of a handler. It allocates less if T holds no interface. It
+// also returns [ErrNoMatchingField], as for a body in an unexpected envelope. Otherwise the handler could succeed with
+// a zero T, and the corrected message could no longer run under the same idempotency key.
+func BodyDecodeFunc[T any]() func([]byte) (T, error) {
+	t := derefType(reflect.TypeFor[T]())
+	needsNumbers := containsInterface(t, map[reflect.Type]bool{})
+	needsMember := isPlainStruct(t) && t.NumField() > 0
+	return func(body []byte) (T, error) {
+		var v, zero T
+		if needsNumbers || json.Unmarshal(body, &v) != nil {
+			v = zero
+			if err := decodeInto(&v, body); err != nil {
+				return zero, err
+			}
+		}
+		// A field that is set proves that a member fits, so a usual body is read only once.
+		if needsMember && pointsToZero(reflect.ValueOf(&v)) && allFieldsUnknown[T](body) {
+			return zero, ErrNoMatchingField
+		}
+		return v, nil
+	}
+}
+
+func derefType(t reflect.Type) reflect.Type {
+	for t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	return t
+}
+
+func pointsToZero(v reflect.Value) bool {
+	for v.Kind() == reflect.Pointer && !v.IsNil() {
+		v = v.Elem()
+	}
+	return v.IsZero()
+}
+
+// isPlainStruct reports whether t is a struct without a decoder of its own.
+func isPlainStruct(t reflect.Type) bool {
+	return t.Kind() == reflect.Struct && !reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]())
+}
+
+// allFieldsUnknown reports whether body is an object with members, and T has a field for none of them.
+func allFieldsUnknown[T any](body []byte) bool {
+	members, _ := ParseObject(string(body)) // Any other value has no members.
+	return len(members) > 0 && !slices.ContainsFunc(members, func(m ObjectMember) bool {
+		return !IsUnknownField[T](m.Name)
+	})
+}
+
+// IsUnknownField reports whether T is a struct without a field for the member.
+// A type with its own decoder drops nothing.
+func IsUnknownField[T any](member string) bool {
+	t := derefType(reflect.TypeFor[T]())
+	if !isPlainStruct(t) {
+		return false
+	}
+	// Package json knows best how tags, case and embedded structs name a field.
+	probe, _ := json.Marshal(map[string]any{member: nil})
+	dec := json.NewDecoder(bytes.NewReader(probe))
+	dec.DisallowUnknownFields()
+	err := dec.Decode(reflect.New(t).Interface())
+	return err != nil && strings.Contains(err.Error(), "unknown field")
+}
+
+func containsInterface(t reflect.Type, seen map[reflect.Type]bool) bool {
+	if seen[t] {
+		return false
+	}
+	seen[t] = true
+	switch t.Kind() { //nolint:exhaustive // Other kinds hold no further JSON values.
+	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+		return containsInterface(t.Elem(), seen)
+	case reflect.Struct:
+		for f := range t.Fields() {
+			if containsInterface(f.Type, seen) {
+				return true
+			}
+		}
+	}
+	return t.Kind() == reflect.Interface
+}
+
+func redactError(err error) error {
+	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		if e.Field != "" { // The path consists of the structs' own names. It leaves out the keys of maps.
+			return fmt.Errorf("the field %s at byte %d does not fit the type %s", e.Field, e.Offset, e.Type)
+		}
+		return fmt.Errorf("the value at byte %d does not fit the type %s", e.Offset, e.Type)
+	}
+	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return fmt.Errorf("no valid JSON at byte %d", e.Offset)
+	}
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return errors.New("the JSON value ends too early")
+	}
+	return errors.New("no JSON value of the type asked for")
+}
+
+// An OrderedObject keeps the order of its members, and duplicate names. Its errors name no member of the input.
+type OrderedObject []ObjectMember
+
+// An ObjectMember is a name and its value.
+type ObjectMember struct {
+	Name  string
+	Value json.RawMessage
+}
+
+// ParseObject parses an object. On error it also returns the members read so far.
+func ParseObject(text string) (o OrderedObject, err error) {
+	d := json.NewDecoder(strings.NewReader(text))
+	if t, err := d.Token(); err != nil || t != json.Delim('{') {
+		return nil, errors.New("it is not a JSON object")
+	}
+	for d.More() {
+		name, err := d.Token()
+		if err != nil {
+			return o, errors.New("it is not valid JSON")
+		}
+		m := ObjectMember{}
+		m.Name, _ = name.(string) // names are always strings
+		if err := d.Decode(&m.Value); err != nil {
+			return o, errors.New("it is not valid JSON")
+		}
+		o = append(o, m)
+	}
+	if _, err := d.Token(); err != nil {
+		return o, errors.New("it is not valid JSON")
+	}
+	if strings.TrimLeft(text[d.InputOffset():], " \t\r\n") != "" {
+		return o, errors.New("there is more after its end")
+	}
+	return o, nil
+}
+
+// Has reports whether there is a member with this name.
+func (o OrderedObject) Has(name string) bool {
+	for _, m := range o {
+		if m.Name == name {
+			return true
+		}
+	}
+	return false
+}
+
+// GetUnique returns the value of the only member with this name.
+func (o OrderedObject) GetUnique(name string) (value json.RawMessage, err error) {
+	n := 0
+	for _, m := range o {
+		if m.Name == name {
+			value = m.Value
+			n++
+		}
+	}
+	if n != 1 {
+		return nil, fmt.Errorf("it has %d members %s, want one", n, name)
+	}
+	return value, nil
+}
+
+// HasStringValue reports whether any member with this name has the value want.
+// An empty want matches any non-empty string.
+func (o OrderedObject) HasStringValue(name, want string) bool {
+	for _, m := range o {
+		var s string
+		if m.Name != name || m.Value[0] != '"' || json.Unmarshal(m.Value, &s) != nil {
+			continue
+		}
+		if s == want && want != "" || s != "" && want == "" {
+			return true
+		}
+	}
+	return false
+}
+
+// GetString is [OrderedObject.GetUnique] for a string.
+func (o OrderedObject) GetString(name string) (s string, err error) {
+	raw, err := o.GetUnique(name)
+	if err != nil {
+		return "", err
+	}
+	return decodeString(name, raw)
+}
+
+func decodeString(name string, raw json.RawMessage) (s string, _ error) {
+	if raw[0] != '"' || json.Unmarshal(raw, &s) != nil {
+		return "", fmt.Errorf("its %s is not a string", name)
+	}
+	if replaced := strings.Count(s, "\ufffd"); replaced > 0 && replaced > countReplacementChars(string(raw)) {
+		return "", fmt.Errorf("its %s is not valid Unicode", name)
+	}
+	return s, nil
+}
+
+// countReplacementChars counts the U+FFFD characters that a JSON string really contains. Go also decodes a lone
+// surrogate as U+FFFD, which would make different messages equal.
+// Escaped backslashes are removed first, as they start no escape.
+func countReplacementChars(raw string) int {
+	escapes := strings.ToLower(strings.ReplaceAll(raw, `\\`, "  "))
+	return strings.Count(raw, "\ufffd") + strings.Count(escapes, `\ufffd`)
+}

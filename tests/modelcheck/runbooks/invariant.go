@@ -1,0 +1,98 @@
+package runbooks
+
+import (
+	"slices"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
+)
+
+// This file has the properties that the model checker tests after each delivery, fault or operator command. They
+// compare what was really paid with the record, and with its phase, the status that customers see. A step is one
+// provider call.
+//
+// "Failed" promises that nothing was paid, so the customer may order again. "Terminated" means that an operator has
+// stopped the operation, perhaps after some steps. The operator may then send a correction: a fixed request under a new
+// key.
+
+// An Invariant must hold after every event.
+type Invariant string
+
+// The invariants. A manual payment and a request under a new key count as payments.
+const (
+	PaidOnce           Invariant = "nothing is paid twice"
+	StaysTerminated    Invariant = "a terminated operation is paid only if an operator wants its retry"
+	CorrectionReplaces Invariant = "a request and its correction are not both paid"
+	CompletedIsPaid    Invariant = "the phase completed means that every step was paid"
+	FailedIsUnpaid     Invariant = "the phase failed means that neither a worker nor an operator has paid"
+	NoHiddenPayment    Invariant = "a terminated record shows every step that was paid"
+	RedriveLeavesEnded Invariant = "a redrive leaves the dead letter of a failed or terminated operation"
+
+	// CompletedIsPaidAfterLostRetry stands in for CompletedIsPaid in the one case where that is known not to hold.
+	// Restoring a backup has lost a retry, and the provider has declined that retry's payment after accepting it. The
+	// next retry gets the same idempotency key, so the provider replays its acceptance and pays nothing.
+	CompletedIsPaidAfterLostRetry Invariant = "the phase completed means paid, even if a lost retry was declined late"
+)
+
+// checkInvariant records that the current event breaks an invariant, unless it holds.
+func (s *state) checkInvariant(p Invariant, holds bool) {
+	if !holds && !slices.Contains(s.broken, p) {
+		s.broken = append(s.broken, p)
+	}
+}
+
+// checkPaymentInvariants is called before a step is paid. outsidePayment says whether the customer has got the money in
+// another way: by a new order, by hand or by a correction. noOutsidePayment means by none of them.
+func (s *state) checkPaymentInvariants(step string) {
+	s.checkInvariant(PaidOnce, !s.provider.hasPaid(step) && s.outsidePayment == noOutsidePayment)
+	s.checkInvariant(StaysTerminated, !s.terminated)
+	s.checkInvariant(CorrectionReplaces, s.outsidePayment != byCorrection)
+}
+
+// checkCustomerVisibleStatus compares what the customer and the support staff see with what has happened.
+func (m *model) checkCustomerVisibleStatus() {
+	phase := m.customerVisiblePhase()
+	if phase == dedupe.PhaseCompleted {
+		promise := CompletedIsPaid
+		if m.lostPaidRetry { // Only a late decline can leave it unpaid.
+			promise = CompletedIsPaidAfterLostRetry
+		}
+		// completedButUnpaid excuses what claimonce cannot know: an operator has imported an unpaid key as done, or the
+		// provider has declined the payment after the completion.
+		m.checkInvariant(promise, m.allPaid() || m.outsidePayment != noOutsidePayment || m.completedButUnpaid)
+	}
+	if phase == dedupe.PhaseFailed {
+		// A new order is what "failed" invites, so it does not make that status false.
+		m.checkInvariant(FailedIsUnpaid, !m.anyPaid() &&
+			(m.outsidePayment == noOutsidePayment || m.outsidePayment == byNewOrder))
+	}
+	if m.record.State == store.StateTerminated {
+		m.checkInvariant(NoHiddenPayment, !m.hasUnrecordedPayment())
+	}
+}
+
+func (m *model) anyPaid() bool { return slices.ContainsFunc(m.steps, m.provider.hasPaid) }
+
+func (m *model) allPaid() bool {
+	return !slices.ContainsFunc(m.steps, func(step string) bool { return !m.provider.hasPaid(step) })
+}
+
+// hasUnrecordedPayment reports whether the provider shows an effect beyond the record's completed steps.
+func (m *model) hasUnrecordedPayment() bool {
+	return slices.ContainsFunc(m.steps, func(step string) bool {
+		return m.provider.hasPaid(step) && !m.isStepCompleted(step)
+	})
+}
+
+// hasReversedStep reports whether the record has a completed step whose payment no longer stands.
+func (m *model) hasReversedStep() bool {
+	return slices.ContainsFunc(m.steps, func(step string) bool {
+		return m.isStepCompleted(step) && !m.provider.hasPaid(step)
+	})
+}
+
+func (m *model) isStepCompleted(step string) bool {
+	return slices.ContainsFunc(m.record.Steps, func(s store.Step) bool {
+		return s.Name == step && s.State == store.StepCompleted
+	})
+}

@@ -1,0 +1,160 @@
+package runbooks
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/ops/admin"
+	"github.com/claimonce/claimonce/store"
+)
+
+// keyRetention is how long the provider remembers an idempotency key under SameKey.
+const keyRetention = 24 * time.Hour
+
+var errProvider = errors.New("the provider reports an error")
+
+// A providerState is the model checker's payment provider. It knows what was really paid for each step (provider call)
+// of the handler, so the invariants are judged by it. Restoring a backup of the store does not change it.
+// The states of the search share its slices, so clip or clone them before a change.
+type providerState struct {
+	payments     []payment
+	responses    []cachedProviderResponse
+	hasForgotten bool // It forgets its responses only once in a history.
+}
+
+type payment struct {
+	id, step, key string
+	reversed      bool // declined later, or compensated
+}
+
+// A cachedProviderResponse is what the provider replays for an idempotency key. With only a key, it is a decline.
+type cachedProviderResponse struct {
+	key         string
+	paymentID   string
+	needsNewKey bool // a temporary rejection, which only a retry under a new key gets past
+}
+
+func (r cachedProviderResponse) result() (string, error) {
+	switch {
+	case r.paymentID != "":
+		return r.paymentID, nil
+	case r.needsNewKey:
+		return "", dedupe.RetryWithNewKey(errProvider)
+	}
+	return "", dedupe.Permanent(errProvider)
+}
+
+// paymentID returns the id of a step's payment that still stands, or "".
+func (p *providerState) paymentID(step string) string {
+	for _, paid := range p.payments {
+		if paid.step == step && !paid.reversed {
+			return paid.id
+		}
+	}
+	return ""
+}
+
+func (p *providerState) hasPaid(step string) bool { return p.paymentID(step) != "" }
+
+func (p *providerState) cachedResponse(key string) (cachedProviderResponse, bool) {
+	for _, r := range p.responses {
+		if r.key == key {
+			return r, true
+		}
+	}
+	return cachedProviderResponse{}, false
+}
+
+// cacheResponse keeps the first response for each key.
+func (p *providerState) cacheResponse(r cachedProviderResponse) {
+	if _, known := p.cachedResponse(r.key); !known {
+		p.responses = append(slices.Clip(p.responses), r)
+	}
+}
+
+func (p *providerState) reverseAll() {
+	p.payments = slices.Clone(p.payments)
+	for i := range p.payments {
+		p.payments[i].reversed = true
+	}
+}
+
+// statement lists the payments that still stand, without the oldest skip payments. After a restore, the operator
+// reads it to find the lost payments. skip models a statement that begins at the backup.
+func (p *providerState) statement(skip int) (lines []admin.StatementLine) {
+	for i, paid := range p.payments[skip:] {
+		if !paid.reversed {
+			lines = append(lines, admin.StatementLine{Number: i + 1, Reference: paid.key, ID: paid.id})
+		}
+	}
+	return lines
+}
+
+// pay handles a request that reaches the provider.
+func (m *model) pay(step, key string) (string, error) {
+	if r, known := m.provider.cachedResponse(key); known {
+		return r.result()
+	}
+	m.checkPaymentInvariants(step)
+	id := "re_" + strconv.Itoa(len(m.provider.payments))
+	m.provider.payments = append(slices.Clip(m.provider.payments), payment{id: id, step: step, key: key})
+	return m.cacheProviderResponse(cachedProviderResponse{key: key, paymentID: id})
+}
+
+// cacheProviderResponse remembers a response only under SameKey. The other recoveries must work without that help.
+func (m *model) cacheProviderResponse(r cachedProviderResponse) (string, error) {
+	if m.scenario.Recovery == SameKey {
+		m.provider.cacheResponse(r)
+	}
+	return r.result()
+}
+
+// lookup is the reconciler's lookup function. The recovery Void also blocks the key at the provider, so that a delayed
+// request cannot pay after a "not found".
+func (m *model) lookup(_ context.Context, q reconcile.Query) (id string, found bool, err error) {
+	if m.scenario.Recovery == Void {
+		m.provider.cacheResponse(cachedProviderResponse{key: q.Key})
+	}
+	for _, paid := range m.provider.payments {
+		if paid.key == q.Key && !paid.reversed {
+			return paid.id, true, nil
+		}
+	}
+	return "", false, nil
+}
+
+func (m *model) providerEvents() []possibleEvent {
+	return []possibleEvent{
+		{
+			name: "the provider declines the pending payment", cost: searchBudgetUsed{faults: 1},
+			applyFunc: m.reverseCompletedPayment,
+		},
+		{name: "a day passes, and the provider forgets its keys", applyFunc: m.expireProviderKeys},
+	}
+}
+
+// reverseCompletedPayment takes back the payment of a completed operation that has a single provider call. Its record
+// rightly stays completed: that says that the provider accepted the payment, not that the money arrived.
+func (m *model) reverseCompletedPayment() bool {
+	if m.scenario.Handler != Call || m.record.State != store.StateCompleted || !m.anyPaid() {
+		return false
+	}
+	m.provider.reverseAll()
+	m.completedButUnpaid = true
+	return true
+}
+
+func (m *model) expireProviderKeys() bool {
+	if m.scenario.Recovery != SameKey || m.provider.hasForgotten || len(m.provider.responses) == 0 {
+		return false
+	}
+	m.provider.responses = nil
+	m.provider.hasForgotten = true
+	m.passTime(keyRetention + time.Hour)
+	return true
+}

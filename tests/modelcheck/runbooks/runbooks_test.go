@@ -1,0 +1,167 @@
+package runbooks_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/tests/modelcheck/runbooks"
+)
+
+func TestMain(m *testing.M) {
+	testenv.ReduceGC()
+	m.Run()
+}
+
+func search(
+	t *testing.T, w runbooks.Scenario, tools runbooks.TriageClientWrapper, stopAt ...runbooks.Invariant,
+) (found runbooks.SearchResult) {
+	synctest.Test(t, func(*testing.T) { found = runbooks.Search(w, tools, stopAt...) })
+	return found
+}
+
+// everyConsumer returns a scenario with the given bounds for each recovery and handler.
+func everyConsumer(w runbooks.Scenario) (all []runbooks.Scenario) {
+	for _, w.Handler = range []runbooks.HandlerKind{runbooks.Call, runbooks.TwoSteps} {
+		for _, w.Recovery = range []runbooks.Recovery{
+			runbooks.SameKey, runbooks.Lookup, runbooks.Void, runbooks.AtMostOnce,
+		} {
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+// requireInvariantsHold accepts only the case of TestLostRetryThatWasDeclinedLateEndsDoneButUnpaid.
+func requireInvariantsHold(t *testing.T, w runbooks.Scenario) (states int) {
+	t.Helper()
+	found := search(t, w, runbooks.UnmodifiedClient)
+	for _, c := range found.Counterexamples {
+		known := w.Recovery == runbooks.SameKey &&
+			slices.Equal(c.Broken, []runbooks.Invariant{runbooks.CompletedIsPaidAfterLostRetry})
+		if !known {
+			t.Fatalf("the real code, in %+v:\n%s", w, c)
+		}
+	}
+	return found.States
+}
+
+func TestPromisesHoldForTruthfulOperators(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	usual := []runbooks.Scenario{
+		{Decisions: 2, Faults: 1, WithKeyList: true},
+		{Decisions: 1, Faults: 1, Restore: true},
+	}
+	exhaustive := []runbooks.Scenario{
+		{Decisions: 5, Faults: 2, WithKeyList: true},
+		{Decisions: 2, Faults: 2, Restore: true},
+		{Decisions: 4, Faults: 1, Restore: true},
+		{Decisions: 2, Faults: 1, Restore: true, WithKeyList: true},
+	}
+	for _, bounds := range testenv.UsualOrExhaustive(usual, exhaustive) {
+		t.Run(describe(bounds), func(t *testing.T) {
+			t.Parallel()
+			states := 0
+			for _, w := range everyConsumer(bounds) {
+				states += requireInvariantsHold(t, w)
+			}
+			verdict := "holds"
+			if bounds.Restore {
+				verdict = "no new counterexample"
+			}
+			testenv.AddSummaryLine(t, "%11d  states of operators, %s: %s", states, describe(bounds), verdict)
+			t.Logf("%d states", states)
+		})
+	}
+}
+
+func describe(w runbooks.Scenario) string {
+	text := fmt.Sprintf("decisions %d, faults %d", w.Decisions, w.Faults)
+	if w.WithKeyList {
+		text += ", a list"
+	}
+	if w.Restore {
+		text += ", a restore"
+	}
+	return text
+}
+
+// If the search stops finding this history, delete CompletedIsPaidAfterLostRetry and its paragraph in the docs.
+func TestLostRetryThatWasDeclinedLateEndsDoneButUnpaid(t *testing.T) {
+	testenv.SkipUnlessLong(t)
+	t.Parallel()
+	w := runbooks.Scenario{Recovery: runbooks.SameKey, Handler: runbooks.Call, Decisions: 2, Faults: 2, Restore: true}
+	want := []string{
+		"delivery: refund is declined",
+		"backup",
+		"allow-retry",
+		"delivery",
+		"the provider declines the pending payment",
+		"restore",
+		"allow-retry",
+		"delivery",
+	}
+	if got := requireBroken(t, w, runbooks.UnmodifiedClient,
+		runbooks.CompletedIsPaidAfterLostRetry); !slices.Equal(got.History,
+		want) {
+		t.Errorf("the shortest history is %q, want %q", got.History, want)
+	}
+}
+
+// It takes three decisions to retry an imported record twice, with a restore in between that loses the first payment.
+func TestSecondRetryOfAnImportedRecordGetsNewKeys(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	requireInvariantsHold(t, runbooks.Scenario{Recovery: runbooks.SameKey, Decisions: 3, Faults: 1, Restore: true})
+}
+
+// A search also finds nothing if the real code rejects every command, or if a condition of the model is never true.
+func TestEveryEventHappensUnlessItMustNot(t *testing.T) {
+	t.Parallel()
+	counts := map[string]int{}
+	for _, w := range []runbooks.Scenario{
+		{Recovery: runbooks.SameKey, Handler: runbooks.Call, Decisions: 1, Faults: 1, Restore: true},
+		{Recovery: runbooks.Lookup, Handler: runbooks.TwoSteps, Decisions: 2, Faults: 1, WithKeyList: true},
+	} {
+		for name, n := range search(t, w, runbooks.UnmodifiedClient).Events {
+			counts[name] += n
+		}
+	}
+	impossible := []string{
+		// The real code rejects these.
+		"allow-retry, to pay a second time",
+		"allow-retry --keys --phase completed",
+		"allow-retry --keys --phase declined",
+		"allow-retry --keys --phase enqueued",
+		"allow-retry --keys --phase not_seen",
+		"resolve --keys --phase completed",
+		"resolve --keys --phase declined",
+		"resolve --keys --phase enqueued",
+		// A key that the provider has paid is never in these phases.
+		"resolve --keys --phase not_seen",
+		"resolve --keys --phase failed",
+		"resolve --keys --phase terminated",
+	}
+	for name, n := range counts {
+		if (n == 0) != slices.Contains(impossible, name) {
+			t.Errorf("%q has happened %d times", name, n)
+		}
+	}
+}
+
+// requireBroken returns the shortest history that breaks an invariant.
+func requireBroken(
+	t *testing.T, w runbooks.Scenario, tools runbooks.TriageClientWrapper, p runbooks.Invariant,
+) runbooks.Counterexample {
+	t.Helper()
+	all := search(t, w, tools, p).Counterexamples
+	i := slices.IndexFunc(all, func(c runbooks.Counterexample) bool { return slices.Contains(c.Broken, p) })
+	if i < 0 {
+		t.Fatalf("not noticed; it should break: %s", p)
+	}
+	t.Logf("\n%s", all[i])
+	return all[i]
+}

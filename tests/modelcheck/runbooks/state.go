@@ -1,0 +1,164 @@
+package runbooks
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"time"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// A state is one node of the model checker's search: everything that is true about one idempotency key between two
+// events, such as deliveries and operators' commands. Beside the stored record, it holds what has really happened, so
+// that the invariants can compare the two.
+//
+// Invariants:
+//   - A copy shares its records and slices with the original, so no event changes them in place.
+//   - Each field but budgetUsed and broken is a part of the hash.
+type state struct {
+	record   *store.Record // never nil
+	provider providerState
+	list     bulkKeyList // the input of a bulk command; zero until an operator makes it
+	backup   storeBackup // zero before the backup, and after the restore
+	restored bool
+	// failureDeadLetter means that a dead letter waits from which an operator, after restoring a backup, would conclude
+	// that the operation has failed.
+	failureDeadLetter bool
+	// lostPaidRetry means that the restore has lost the retry of a single-call handler. The retry had sent a new
+	// idempotency key, and the provider had accepted its payment.
+	lostPaidRetry bool
+	// compensated means that an operator has undone its paid steps during the restore.
+	compensated bool
+
+	outsidePayment externalPayment
+	// terminated means that an operator was told that it will never run, and that none has wanted a retry since.
+	terminated bool
+	// completedButUnpaid means that the record says completed through no fault of claimonce: an operator has imported
+	// an unpaid key as done, or the provider has declined the payment later. It lasts while the record stays completed.
+	completedButUnpaid bool
+
+	budgetUsed searchBudgetUsed
+	broken     []Invariant // by the last event
+}
+
+// An externalPayment is a payment that no record of this key knows about.
+type externalPayment uint8
+
+const (
+	noOutsidePayment externalPayment = iota
+	byNewOrder                       // The customer has ordered again, under a new key.
+	byHand                           // An operator has paid the remaining steps, for example by cheque.
+	byCorrection                     // An operator has sent a corrected request, under a new key.
+)
+
+// A searchBudgetUsed is how much of a [Scenario]'s bounds a history has used.
+type searchBudgetUsed struct{ decisions, faults int }
+
+func (u searchBudgetUsed) within(limit searchBudgetUsed) bool {
+	return u.decisions <= limit.decisions && u.faults <= limit.faults
+}
+
+// passTime moves all stored times back, because the clock stands still during a search.
+func (s *state) passTime(d time.Duration) {
+	s.record = ageRecord(s.record, d)
+	if s.backup.record != nil {
+		s.backup.record = ageRecord(s.backup.record, d)
+	}
+	shiftTimesBack(d, &s.list.asOf)
+}
+
+func ageRecord(rec *store.Record, d time.Duration) *store.Record {
+	r := new(rec.Clone())
+	shiftTimesBack(d, &r.CreatedAt, &r.DecidedAt, &r.EndedAt, &r.ExpiresAt)
+	shiftTimesBack(d, &r.Lease.ClaimedAt, &r.Lease.HeartbeatAt, &r.Lease.LockedUntil)
+	shiftTimesBack(d, &r.Retry.FirstAttemptAt, &r.Retry.UnavailableSince)
+	shiftTimesBack(d, &r.Downstream.KeyExpiresAt, &r.Reconcile.Until, &r.Attention.At)
+	for i := range r.Steps {
+		shiftTimesBack(d, &r.Steps[i].StartedAt)
+	}
+	return r
+}
+
+func shiftTimesBack(d time.Duration, times ...*time.Time) {
+	for _, t := range times {
+		if !t.IsZero() {
+			*t = t.Add(-d)
+		}
+	}
+}
+
+// A stateHash identifies the states that behave alike. It leaves out random tokens, free text and exact times. With
+// them, every state would look new, and the search would never end.
+type stateHash [sha256.Size]byte
+
+func (s *state) hash() stateHash {
+	e := make(stateEncoder, 0, 512)
+	e.writeBools(s.restored, s.failureDeadLetter, s.lostPaidRetry, s.compensated)
+	e.writeBools(s.terminated, s.completedButUnpaid, s.provider.hasForgotten)
+	e.writeBools(s.list.unpaid, s.list.stillOwed, s.list.current, s.backup.record != nil)
+	e.writeStrings(string(s.list.verb))
+	e.writeNumbers(int(s.outsidePayment), s.backup.payments, len(s.provider.payments), len(s.provider.responses))
+	for _, p := range s.provider.payments {
+		e.writeStrings(p.key)
+		e.writeBools(p.reversed)
+	}
+	for _, r := range s.provider.responses {
+		e.writeStrings(r.key, r.paymentID)
+		e.writeBools(r.needsNewKey)
+	}
+	e.writeRecord(s.record, s.list.asOf)
+	if s.backup.record != nil {
+		e.writeRecord(s.backup.record, s.list.asOf)
+	}
+	return sha256.Sum256(e)
+}
+
+type stateEncoder []byte
+
+func (e *stateEncoder) writeRecord(r *store.Record, listedAt time.Time) {
+	e.writeNumbers(int(r.State), int(r.Recovery.Mode), int(r.Attention.Reasons), r.Retry.Attempt)
+	e.writeNumbers(r.Downstream.VoidGeneration, r.Downstream.KeyEpoch, len(r.Steps))
+	e.writeStrings(string(r.Doubt), string(r.ReasonCode), string(r.Recovery.HandlerKind), r.EndedBy)
+	e.writeBools(r.Imported, r.Result != nil, r.Retry.Restarts > 0, r.Reconcile.Owner != "", r.Reconcile.Voids)
+	e.writeBools(r.Attention.At.Equal(r.Lease.HeartbeatAt)) // A worker has given it back, and will try again.
+	for _, step := range r.Steps {
+		e.writeStrings(step.Name, step.ProviderID, step.DeclineReason)
+		e.writeNumbers(int(step.State), step.Epoch)
+	}
+
+	// The rules compare these times with the clock. Leases are left out, because they end before the next event.
+	now := time.Now()
+	for _, t := range []time.Time{
+		r.Retry.FirstAttemptAt, r.Retry.UnavailableSince, r.Downstream.KeyExpiresAt, r.Attention.At, r.ExpiresAt,
+	} {
+		e.writeBools(t.IsZero(), t.After(now), now.Sub(t) > keyRetention)
+	}
+
+	// A bulk command skips a record that has changed since its list of keys was made, so only that order matters.
+	for _, t := range []time.Time{r.DecidedAt, r.EndedAt, r.Lease.ClaimedAt, r.Lease.HeartbeatAt, r.Lease.LockedUntil} {
+		e.writeBools(!listedAt.IsZero() && t.After(listedAt))
+	}
+}
+
+func (e *stateEncoder) writeNumbers(all ...int) {
+	for _, n := range all {
+		*e = binary.AppendVarint(*e, int64(n))
+	}
+}
+
+func (e *stateEncoder) writeStrings(all ...string) {
+	for _, text := range all {
+		e.writeNumbers(len(text))
+		*e = append(*e, text...)
+	}
+}
+
+func (e *stateEncoder) writeBools(all ...bool) {
+	bits := 0
+	for i, set := range all {
+		if set {
+			bits |= 1 << i
+		}
+	}
+	e.writeNumbers(bits)
+}

@@ -1,0 +1,129 @@
+package runbooks
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// This file connects the model checker to the real code: the engine that workers run, and the triage client behind the
+// operators' commands. Both use a store that reads and writes the search's current state, so the search can go back to
+// any state by assigning it.
+
+const (
+	operation      = "refund"
+	maxAttempts    = 4
+	reconcilerWait = time.Minute
+)
+
+// TriageClientWrapper wraps the operators' client. A test uses it to plant a bug.
+type TriageClientWrapper func(*triage.Client) TriageClient
+
+// UnmodifiedClient is the [TriageClientWrapper] without a bug.
+func UnmodifiedClient(c *triage.Client) TriageClient { return c }
+
+// A TriageClient has the methods of [triage.Client] that a test can replace.
+type TriageClient interface {
+	Decide(context.Context, store.Record, triage.Decision) (store.Record, error)
+	PlanBulk(context.Context, triage.BulkKeyList, triage.Decision, triage.RateAndProgressOptions) (triage.BulkDecision,
+		error)
+	PreviewRedrive(context.Context, triage.DeadLetterFilter, *queue.Message) (triage.DeadLetter, error)
+}
+
+// A model runs the real code on one state at a time. Only the state changes during a search.
+type model struct {
+	state
+
+	scenario      Scenario
+	key           store.Key
+	steps         []string
+	request       engine.ClaimRequest
+	worker        *engine.Engine
+	client        *triage.Client
+	wrappedClient TriageClient // wraps client
+}
+
+func newModel(w Scenario, tools TriageClientWrapper) *model {
+	m := &model{scenario: w, key: store.Key{Operation: operation, ID: "order-17"}, steps: w.Handler.steps()}
+	m.record = &store.Record{Key: m.key}
+
+	config := dedupe.Config{MaxAttempts: maxAttempts, Logger: slog.New(slog.DiscardHandler)}
+	client := must(dedupe.NewClient(singleRecordStore{&m.state}, config))
+	m.client = &triage.Client{Dedupe: client, AuditSink: discardAudit{}}
+	m.wrappedClient = tools(m.client)
+
+	m.worker = must(engine.FromClient(client).WithRecovery(engine.RecoveryPolicyOf(m.recovery())))
+	// A consumer.Call is one step (a request to the provider) with nothing after it. So a lookup that finds its
+	// payment may complete the record without another run.
+	if w.Handler == Call {
+		m.worker = m.worker.WithSingleStepOperation(operation)
+	}
+	m.request = must(m.worker.NewClaimRequest(m.key, []byte(`{"amount":1200}`)))
+	m.request.IsCall = w.Handler == Call
+	return m
+}
+
+// recovery returns the scenario's Recovery. Void is a Lookup that first makes the provider reject the key forever.
+func (m *model) recovery() dedupe.Recovery {
+	var lookups []reconcile.StepLookup
+	for _, step := range m.steps {
+		lookups = append(lookups, reconcile.Step(step, m.lookup))
+	}
+	return [...]dedupe.Recovery{
+		SameKey:    dedupe.SameKey(keyRetention),
+		Lookup:     reconcile.Lookup(reconcilerWait, lookups...),
+		Void:       reconcile.Void(reconcilerWait, lookups...),
+		AtMostOnce: dedupe.AtMostOnce(),
+	}[m.scenario.Recovery]
+}
+
+// customerVisiblePhase is what the application shows to its customer.
+func (m *model) customerVisiblePhase() dedupe.Phase {
+	return must(dedupe.StatusOf[any](context.Background(), m.client.Dedupe, m.key)).Phase
+}
+
+// must stops the search at an error. The store never fails, so an error is a bug in the model or in the real code.
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// singleRecordStore is a store whose only record is that of a state.
+type singleRecordStore struct{ *state }
+
+func (s singleRecordStore) Load(context.Context, store.Key) (store.Record, error) {
+	return s.record.Clone(), nil
+}
+
+func (s singleRecordStore) CompareAndSwap(
+	_ context.Context, _ store.Key, e store.Precondition, next store.Record,
+) (store.Record, error) {
+	if !e.MetBy(*s.record) {
+		return s.record.Clone(), store.ErrConflict
+	}
+	s.record = new(next.Clone())
+	// The list of keys that an operator has saved for a bulk decision is now out of date.
+	s.list.current = false
+	return store.Record{}, nil
+}
+
+// Describe lists the record for every query, as an index that lags may do.
+func (s singleRecordStore) Describe() store.Capabilities {
+	return store.Capabilities{List: func(context.Context, store.Query) (store.Page, error) {
+		return store.Page{Records: []store.Record{s.record.Clone()}}, nil
+	}}
+}
+
+type discardAudit struct{}
+
+func (discardAudit) Append(context.Context, []audit.Entry) error { return nil }
