@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
 	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
@@ -104,7 +104,7 @@ func (t *badRecordTracker) addToStatsLocked(w *Stats, chosen func(operation stri
 			continue
 		}
 		w.UnwrittenOutcomes++
-		w.UnwrittenSince = ctxdeadline.Earliest(w.UnwrittenSince, u.since)
+		w.UnwrittenSince = optionaltime.Earliest(w.UnwrittenSince, u.since)
 		if u.failedAt.After(latest) {
 			latest = u.failedAt
 			w.UnwrittenErr = u.err

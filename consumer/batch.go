@@ -99,7 +99,7 @@ type batchProcessor struct {
 
 	// Only NewJob uses these.
 	slowestRuns map[*route]*atomic.Int64
-	spreaders   map[*route]*leftoverBatchSplitter // Routes without their own Workers limit share the key nil.
+	splitters   map[*route]*leftoverBatchSplitter // Routes without their own Workers limit share the key nil.
 }
 
 func (c *Consumer) newBatchProcessor(ctx context.Context, messages []*queue.Message) *batchProcessor {
@@ -110,7 +110,7 @@ func (c *Consumer) newBatchProcessor(ctx context.Context, messages []*queue.Mess
 		deadline:               deadline,
 		lastOfGroup:            lastOfEachGroup(messages),
 		slowestRuns:            map[*route]*atomic.Int64{},
-		spreaders:              map[*route]*leftoverBatchSplitter{},
+		splitters:              map[*route]*leftoverBatchSplitter{},
 	}
 }
 
@@ -181,7 +181,7 @@ func (b *batchProcessor) NewJob(d *worker.Delivery) worker.Job {
 	j.batchStartedAt = b.startedAt
 	j.batchDeadline = b.deadline
 	inBatch := &batchDeliveryJob{
-		deliveryJob: j, batch: b, slowestRun: b.slowestRunFor(j.route), spreader: b.batchSplitterFor(j.route),
+		deliveryJob: j, batch: b, slowestRun: b.slowestRunFor(j.route), splitter: b.batchSplitterFor(j.route),
 	}
 	b.jobs = append(b.jobs, inBatch)
 	return inBatch
@@ -194,7 +194,7 @@ type batchDeliveryJob struct {
 
 	batch      *batchProcessor
 	slowestRun *atomic.Int64 // the duration of its route's longest run in this batch
-	spreader   *leftoverBatchSplitter
+	splitter   *leftoverBatchSplitter
 	running    atomic.Bool
 }
 
@@ -209,7 +209,7 @@ func (j *batchDeliveryJob) Run() queue.Settlement {
 	if !j.fitsBeforeDeadline(began) { // AnnotateSettlement may add a delay.
 		return worker.Nack(0)
 	}
-	j.spreader.tried.Add(1)
+	j.splitter.tried.Add(1)
 	j.running.Store(true)
 	defer j.running.Store(false)
 	settlement := j.deliveryJob.Run()
@@ -266,7 +266,7 @@ func (j *batchDeliveryJob) AnnotateSettlement(settlement queue.Settlement) queue
 		settlement.Delay = j.ReceiveBudget().BatchFailureDelay(settlement.Delay)
 	// The batch had no time to start it. The messages of a FIFO group are not staggered, because they return in order.
 	case j.Message.Group == "" && !j.batch.deadline.IsZero():
-		settlement.Delay = retrypolicy.BatchTimeoutDelay(j.spreader.nextBatchIndex(),
+		settlement.Delay = retrypolicy.BatchTimeoutDelay(j.splitter.nextBatchIndex(),
 			j.batch.deadline.Sub(j.batch.startedAt),
 			j.Message.ReceiveCount)
 	}
@@ -291,10 +291,10 @@ func (b *batchProcessor) batchSplitterFor(r *route) *leftoverBatchSplitter {
 	if r.maxWorkers == 0 {
 		r = nil
 	}
-	if b.spreaders[r] == nil {
-		b.spreaders[r] = &leftoverBatchSplitter{handlers: int64(handlers)}
+	if b.splitters[r] == nil {
+		b.splitters[r] = &leftoverBatchSplitter{handlers: int64(handlers)}
 	}
-	return b.spreaders[r]
+	return b.splitters[r]
 }
 
 func (b *batchProcessor) slowestRunFor(r *route) *atomic.Int64 {

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
@@ -143,7 +143,7 @@ const (
 // sendOutbox sends the messages of a completed operation, even during a stop.
 // If it fails, the next delivery finds the completed record and sends them without running the handler.
 func (j *deliveryJob) sendOutbox(rec store.Record) (settlement queue.Settlement) {
-	ctx, cancel := context.WithTimeout(j.AfterSuccessContext(), sendTimeout)
+	ctx, cancel := context.WithTimeout(j.OutboxSendContext(), sendTimeout)
 	defer cancel()
 	e, cfg := &j.Event, &j.route.cfg
 	j.StartCall(ctx)
@@ -185,7 +185,7 @@ func (j *deliveryJob) sendOutboxAfterShutdown(s worker.HandlerStopSignals, r *en
 	if r.Err != nil || j.route.cfg.Dedupe.Sender == nil { // With r.Err, the outcome may not be recorded.
 		return
 	}
-	ctx, cancel := ctxdeadline.DetachWithTimeout(s.Context, sendTimeout)
+	ctx, cancel := detachedctx.WithTimeout(s.Context, sendTimeout)
 	defer cancel()
 	delays := backoff.Exponential{Base: 200 * time.Millisecond, Max: 5 * time.Second}
 	_, err := j.route.engine.SendOutbox(ctx, r.Record, false)

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
@@ -65,7 +65,7 @@ var interruptions = map[string]func(s *site, cfg consumer.Config){
 }
 
 func TestNoDeployRepeatsAnEffect(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	names := slices.Sorted(maps.Keys(versionsOf(&fakeBank{})))
 	for _, from := range names {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
@@ -95,7 +95,7 @@ func TestDuplicateDoesNotRunAfterItsHandlerGaveUp(t *testing.T) {
 }
 
 func TestOnlyARepeatableJobGivesUpInDoubt(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for name, errs := range map[string][5]error{
 		"the first attempt":  {errPlain, errLocked, errLocked, errLocked, errLocked},
 		"the last attempt":   {errLocked, errLocked, errLocked, errLocked, errPlain},
@@ -134,7 +134,7 @@ func TestPartialOperationIsNotGivenUp(t *testing.T) {
 }
 
 func TestNoAttemptIsTheLastInTheFirstDayOfAnOutage(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	inBubble(t, func(_ *testing.T, h *harness) {
 		h.Config.Recovery = dedupe.SameKey(100 * time.Hour)
 		h.Config.Dedupe.MaxAttempts = 1

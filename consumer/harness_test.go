@@ -4,13 +4,13 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 )
 
 type (
 	order = workertest.OrderPayload
-	page  = testenv.SyncBuffer
+	page  = basetest.SyncBuffer
 )
 
 const (
@@ -39,6 +39,6 @@ func inBubble(t *testing.T, f func(t *testing.T, h *harness)) {
 }
 
 func TestMain(m *testing.M) {
-	testenv.ReduceGC()
+	basetest.ReduceGC()
 	m.Run()
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/ops/audit"
@@ -359,7 +359,7 @@ func TestUSR06_UnusableRecordIsReported(t *testing.T) {
 
 // Some providers decline one order with 403, which looks like an outage. No reconciler runs under SameKey.
 func TestOperationThatIsAlwaysUnavailableReachesAnOperatorWhoCanFreeItsGroup(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h, records := workertest.NewHarness(t), memstore.New()

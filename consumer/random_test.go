@@ -14,9 +14,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -98,7 +98,7 @@ func (s flakySource) Extend(ctx context.Context, m *queue.Message) error {
 // effect once, and the queue is empty in the end.
 func TestRandomFaults(t *testing.T) {
 	for _, groups := range []int{0, 5} {
-		for seed := range testenv.Seeds(t, testenv.SeedCount(4, 12)) {
+		for seed := range basetest.Seeds(t, basetest.SeedCount(4, 12)) {
 			t.Run(fmt.Sprintf("groups %d seed %d", groups, seed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { randomFaults(t, seed, groups) })
 			})
@@ -161,7 +161,7 @@ func randomFaults(t *testing.T, seed uint64, groups int) {
 // an open record.
 func TestRandomFaultsOfAProvider(t *testing.T) {
 	for _, groups := range []int{0, 5} {
-		for seed := range testenv.Seeds(t, testenv.SeedCount(2, 6)) {
+		for seed := range basetest.Seeds(t, basetest.SeedCount(2, 6)) {
 			t.Run(fmt.Sprintf("groups %d seed %d", groups, seed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { randomProvider(t, seed, groups) })
 			})

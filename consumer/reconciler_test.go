@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
@@ -29,7 +29,7 @@ import (
 // A message that waits for its outcome is received once for each lookup, not more: it comes back when the response is
 // there, and soon after.
 func TestPendingIsReceivedOnceForEachLookup(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for _, c := range []struct {
 		lease, maxLatency, takes time.Duration // takes: each lookup
 		unknown                  int           // so many lookups
@@ -273,7 +273,7 @@ func (h refundHarness) wantCountedUntilResolved(within time.Duration) {
 }
 
 func TestWhatNeedsAttentionIsCountedUntilItIsResolved(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, response := range map[string]error{
 		"no response": errors.New("timed out"), "unavailable for hours": dedupe.Unavailable(errors.New("403")),
@@ -307,7 +307,7 @@ func (o *cutOff) CompareAndSwap(
 }
 
 func TestOneProcessListsAnOperationWhoseWorkerAndMessageAreGone(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	underEveryRecovery(t, func(t *testing.T, d refundHarness) {
 		table := &cutOff{Store: d.table}

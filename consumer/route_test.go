@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -309,7 +309,7 @@ func TestEachRouteUsesItsOwnLookup(t *testing.T) {
 
 // The mails succeed all the time. That must not count as a sign that the bank is back.
 func TestOutageOfOneRouteIsNoOthers(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	inShop(t, func(t *testing.T, s *shop) {
 		s.limit, s.Queue.Visibility = 5, time.Hour
 		back := time.Now().Add(5 * time.Hour)

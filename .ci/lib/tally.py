@@ -2,7 +2,7 @@
 
 Every test and subtest counts once. These count as failures too, although go test may accept them:
 
-- A test that skips, unless package testenv has left it to the nightly run. Subtests may skip, because the contract
+- A test that skips, unless package basetest has left it to the nightly run. Subtests may skip, because the contract
   suites list a server's known differences that way.
 - A run in which no test passed, or a test binary that exits without calling m.Run.
 - A run that failed outside its tests, for example in the compiler.

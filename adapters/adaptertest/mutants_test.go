@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -55,7 +55,7 @@ func TestAHealthySourcePassesAllCases(t *testing.T) {
 }
 
 func TestEachMutantFailsItsCases(t *testing.T) {
-	testenv.SkipUnlessLong(t)
+	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	for _, m := range mutants() {
 		t.Run(m.name, func(t *testing.T) {

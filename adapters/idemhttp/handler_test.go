@@ -16,15 +16,15 @@ import (
 	"github.com/claimonce/claimonce/adapters/idemhttp/retryhttp"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/idemhttptest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
 func TestResponsesInMemory(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	idemhttptest.RunResponseTests(t, memstore.New())
 }

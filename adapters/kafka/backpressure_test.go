@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -52,7 +52,7 @@ func later(_ context.Context, free <-chan struct{}) error {
 
 // Whatever a partition has that cannot be run for now, others go on, and memory stays bounded.
 func TestCongestedPartitionsLeaveMemoryForOthers(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	const most = 200
 	for name, c := range map[string]struct {
@@ -109,7 +109,7 @@ func TestCongestedPartitionsLeaveMemoryForOthers(t *testing.T) {
 
 // Ten thousand keys wait, more than there is room for: memory stays bounded, and another partition goes on.
 func TestTenThousandKeysThatWait(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const keys = 10_000
@@ -187,7 +187,7 @@ func TestPausedPartitionsComeBack(t *testing.T) {
 
 // A paused worker keeps its partitions, for longer than any session, and does them when it is resumed. Others go on.
 func TestPauseKeepsPartitions(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 2)
@@ -223,7 +223,7 @@ func TestPauseKeepsPartitions(t *testing.T) {
 //
 //nolint:paralleltest // see above
 func TestWhatWaitsKeepsItsOwnMemory(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		const size, of, each = 10 << 10, 4000, 40
 		x := newTeam(t, 1)
@@ -240,7 +240,7 @@ func TestWhatWaitsKeepsItsOwnMemory(t *testing.T) {
 				id = "late" + id
 			}
 			all[i] = job(id, id, 0)
-			all[i].Value = testenv.IncompressibleBytes(size)
+			all[i].Value = basetest.IncompressibleBytes(size)
 		}
 		x.produce(all...)
 		clear(all)
@@ -278,7 +278,7 @@ func (f *fetched) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m kg
 
 // A source that is full reads nothing twice.
 func TestNothingIsFetchedTwiceUnderLoad(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, keys := range map[string]int{"few keys": 4, "many keys": 10_000} {
 		t.Run(name, func(t *testing.T) {

@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -68,7 +68,7 @@ func settleAll(t *testing.T, s queue.Source, how func(m *queue.Message) queue.Di
 }
 
 func TestOpenRecordsDoNotStopTheirPartition(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for open, behind := range map[int]int{1: 70_000, 1000: 20_000} {
 		synctest.Test(t, func(t *testing.T) {
@@ -92,7 +92,7 @@ func TestOpenRecordsDoNotStopTheirPartition(t *testing.T) {
 
 // The store would give an exhausted operation new attempts, as after a redrive.
 func TestReplayRunsNoFinishedOrExhaustedOperationAgain(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
@@ -148,7 +148,7 @@ func TestOneDeadLetterIsCommittedBeforeACrash(t *testing.T) {
 
 // A copied record follows each open one. A nack copies it to the Retry topic.
 func TestPartitionWaitsWhileItsCommitIsFullOfCopies(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, copying := range []queue.Disposition{queue.DeadLettered, queue.Nacked} {
 		synctest.Test(t, func(t *testing.T) {
@@ -201,7 +201,7 @@ func TestPartitionWaitsWhileItsCommitIsFullOfCopies(t *testing.T) {
 }
 
 func TestRedriveRejectsADeadLetterThatItCouldNotRemember(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const deadLetters = 18_000
@@ -235,7 +235,7 @@ func TestRedriveRejectsADeadLetterThatItCouldNotRemember(t *testing.T) {
 }
 
 func TestReplayAfterTheWindowRunsNothing(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
@@ -278,7 +278,7 @@ func (x *team) wantNoDeadLetterAgain(t *testing.T, s *kafka.Source, dead map[int
 }
 
 func TestLateNeighborsPushNoDeadLetterOutOfTheCommit(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, late := range []queue.Disposition{queue.Acked, queue.DeadLettered} {
 		synctest.Test(t, func(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
@@ -97,7 +97,7 @@ func TestUSR11_LargestRecordBecomesAStub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
-		x.sendBatch([]*kgo.Record{{Key: []byte("k"), Value: testenv.IncompressibleBytes(1_048_400)}},
+		x.sendBatch([]*kgo.Record{{Key: []byte("k"), Value: basetest.IncompressibleBytes(1_048_400)}},
 			kgo.ProducerBatchCompression(kgo.NoCompression()))
 		x.start()
 		x.await("the position moves", time.Minute, func() bool { return x.committed()[0] == 1 })
@@ -110,7 +110,7 @@ func TestUSR11_LargestRecordBecomesAStub(t *testing.T) {
 
 func TestSEC02_NoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 	t.Parallel()
-	large := testenv.IncompressibleBytes(10_000)
+	large := basetest.IncompressibleBytes(10_000)
 	position := append([]byte("jobs/"), large...) // A position in another topic would not be copied.
 	for name, r := range map[string]*kgo.Record{
 		"value":         {Value: large},

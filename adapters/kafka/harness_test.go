@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/adaptertest"
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
@@ -28,7 +28,7 @@ import (
 
 func TestMain(m *testing.M) {
 	slog.SetDefault(slog.New(slog.DiscardHandler))
-	testenv.ReduceGC()
+	basetest.ReduceGC()
 	m.Run()
 }
 

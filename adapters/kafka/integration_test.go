@@ -27,7 +27,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -124,7 +124,7 @@ func (s *server) awaitCoordinator(t *testing.T, group string) {
 }
 
 func TestServerContract(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, options := range protocols() {
 		t.Run(name, func(t *testing.T) {
@@ -230,7 +230,7 @@ func TestServerAbortedRecordsAreNotRun(t *testing.T) {
 // A topic that was deleted and made anew has other records at the same offsets. The worker says so, and after a restart
 // it runs them all.
 func TestServerTopicMadeAnew(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	x, srv := serverTeam(t, 1, protocols()["classic"])
 	w := x.start()
@@ -254,7 +254,7 @@ func TestServerTopicMadeAnew(t *testing.T) {
 
 // Missing rights are named at the start, one after the other.
 func TestServerRights(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	x := newServer(t)
 	cfg := x.fresh(t, 1, nil)
@@ -327,7 +327,7 @@ func node(t *testing.T, args ...string) {
 //
 //nolint:paralleltest // see above
 func TestServerDiesAndComesBack(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for name, options := range protocols() {
 		t.Run(name, func(t *testing.T) {
 			x, _ := serverTeam(t, 4, options)
@@ -355,7 +355,7 @@ func TestServerDiesAndComesBack(t *testing.T) {
 // During the deploy, the group's members subscribe to different topics. A record of the new topic goes through the
 // Retry topic to the dead letters, and from there back to its own topic.
 func TestServerAddsATopicInARollingDeploy(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, options := range protocols() {
 		t.Run(name, func(t *testing.T) {
@@ -417,7 +417,7 @@ func (x *team) redriveOnlyTo(topic string) {
 
 // A broker with default settings accepts both kinds of batch.
 func TestServerSEC01_UnreadableBatchBecomesAStub(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	x, _ := serverTeam(t, 1, nil)
 	x.passesUnreadable(22<<20, kgo.ProducerBatchCompression(kgo.ZstdCompression()))
 	x, _ = serverTeam(t, 1, nil)

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/ops/admin/kafkaadmin"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -77,7 +77,7 @@ func TestTransactionsLeaveNoLag(t *testing.T) {
 }
 
 func TestRecordsBehindAHangingTransactionCountAsLag(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1, kfake.BrokerConfigs(map[string]string{"transaction.max.timeout.ms": "3600000"}))

@@ -16,14 +16,14 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
 // No restart fixes a broker, and none is needed by a worker that rightly waits: whatever of these lasts for half an
 // hour, liveness checks are content.
 func TestLiveWhateverTheBrokerDoes(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	group := []kmsg.Key{kmsg.Heartbeat, kmsg.JoinGroup, kmsg.SyncGroup, kmsg.FindCoordinator}
 	for name, begins := range map[string]func(*team, *member){
@@ -319,7 +319,7 @@ func TestDeadLetterTopicMadeAnew(t *testing.T) {
 // A consumer that waits after a failed Receive is not paused: what stands still is told of although another partition
 // cannot be read.
 func TestPositionThatStandsStillBesideAFault(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 2)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -32,17 +32,17 @@ func TestServerTransactionsLeaveNoLag(t *testing.T) {
 //
 //nolint:paralleltest // Its load would end the short sessions of the other tests.
 func TestServerRebalanceBehindAMillionFinishedRecords(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	const size, atOnce = 1 << 10, 10_000
 	finished := 1_000_000
-	if testenv.Race { // Times mean nothing under the race detector, so only check what is delivered.
+	if basetest.Race { // Times mean nothing under the race detector, so only check what is delivered.
 		finished /= 10
 	}
 	x, _ := serverTeam(t, 1, nil)
 	old := x.kafka.source()
 	x.produce(job("open", "open", 0))
 	receive(t, old)
-	values := slices.Collect(slices.Chunk(testenv.IncompressibleBytes(atOnce*size), size))
+	values := slices.Collect(slices.Chunk(basetest.IncompressibleBytes(atOnce*size), size))
 	for range finished / atOnce {
 		records := make([]*kgo.Record, atOnce)
 		for i := range records {

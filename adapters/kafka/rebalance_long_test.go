@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 func TestRebalanceChaosWithOtherProtocols(t *testing.T) {
@@ -18,7 +18,7 @@ func TestRebalanceChaosWithOtherProtocols(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { runChaos(t, testenv.FirstSeed(t), options) })
+			synctest.Test(t, func(t *testing.T) { runChaos(t, basetest.FirstSeed(t), options) })
 		})
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -88,7 +88,7 @@ func TestRebalanceWhileHandlersRunKAF01KAF04(t *testing.T) {
 // back, and in the end nothing is left.
 func TestRebalanceChaos(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) { runChaos(t, testenv.FirstSeed(t), nil) })
+	synctest.Test(t, func(t *testing.T) { runChaos(t, basetest.FirstSeed(t), nil) })
 }
 
 func runChaos(t *testing.T, seed uint64, options []kgo.Opt) {

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/provider"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
@@ -24,7 +24,7 @@ import (
 // What is to come again much later goes to the Retry topic: its key goes on at once, and it comes when it is due, also
 // to another worker, and once.
 func TestRetryTopic(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, order := range map[string]kafka.Order{"by key": kafka.OrderKey, "by partition": kafka.OrderPartition} {
 		t.Run(name, func(t *testing.T) {
@@ -130,7 +130,7 @@ func TestRetryTopicKeepsTheIdentityOfARedrivenRecord(t *testing.T) {
 
 // What waits in the Retry topic for its time is no partition that stands still; what has its time and is not done is.
 func TestRetryTopicStandsStillWhenItIsDue(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
@@ -178,7 +178,7 @@ func TestRetryTopicTakesWhatNamesNoGroup(t *testing.T) {
 
 // However much waits in the Retry topic, the others go on.
 func TestRetryTopicThatIsFull(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
@@ -269,7 +269,7 @@ func TestRecordsWithoutAKeyWaitForADeployInTheRetryTopic(t *testing.T) {
 }
 
 func TestRecordFromTheFutureDoesNotWaitForADeployForEver(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)

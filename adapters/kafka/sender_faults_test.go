@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -202,7 +202,7 @@ func TestSenderTellsARejectedMessageFromItsCompany(t *testing.T) {
 		for n := range results {
 			o := outboxMessage("small", "", n)
 			if n == 2 {
-				o.Body = testenv.IncompressibleBytes(5000)
+				o.Body = basetest.IncompressibleBytes(5000)
 			}
 			results[n] = make(chan error, 1)
 			go func() { results[n] <- x.Send(t.Context(), outboxBatch(o)) }()

@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -71,7 +71,7 @@ func TestServerTakesOutboxMessages(t *testing.T) {
 	defer func() { _ = s.Close(context.WithoutCancel(t.Context())) }()
 
 	large := outboxMessage(topic, "g", 1)
-	large.Body = testenv.IncompressibleBytes(990_000)
+	large.Body = basetest.IncompressibleBytes(990_000)
 	err = s.Send(t.Context(),
 		outboxBatch(outboxMessage(topic, "g", 0), large, outboxMessage(topic, "", 2),
 			outboxMessage(topic+"-small", "", 3)))
@@ -99,7 +99,7 @@ func wantSetup(t *testing.T, err error, text string) {
 }
 
 func TestServerRejectsSenderWithoutRights(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	topic := "t-" + rand.Text()
 	client, err := kgo.NewClient(kgo.SeedBrokers(addresses(t, "CLAIMONCE_KAFKA_BROKERS")...))

@@ -15,7 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -236,14 +236,14 @@ func TestSenderSendsWhatItsCheckAccepts(t *testing.T) {
 		o.Key = strings.Repeat("k", 255)
 		low, high := 0, 1_000_000
 		for low < high { // the largest body
-			o.Body = testenv.IncompressibleBytes(low + (high-low+1)/2)
+			o.Body = basetest.IncompressibleBytes(low + (high-low+1)/2)
 			if x.Validate(outboxBatch(o)) == nil {
 				low = len(o.Body)
 			} else {
 				high = len(o.Body) - 1
 			}
 		}
-		o.Body = testenv.IncompressibleBytes(low)
+		o.Body = basetest.IncompressibleBytes(low)
 		d := outboxBatch(o)
 		d.Key.ID, d.Key.Tenant = strings.Repeat("i", 255), strings.Repeat("t", store.MaxScopeLength)
 		if err := x.Send(t.Context(), d); err != nil || low < 900_000 {

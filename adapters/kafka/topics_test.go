@@ -15,7 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
@@ -143,7 +143,7 @@ func TestRetryOfAnUnreadTopicWaitsForTheDeploy(t *testing.T) {
 }
 
 func TestRetryOfAnUnreadTopicNeverRuns(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	onTwoTopics(t, func(t *testing.T, x *team) {
 		attempts, _ := x.leaveARetryOfMore()

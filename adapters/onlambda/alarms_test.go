@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/alarmtest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
@@ -192,7 +192,7 @@ func incidentsOfAnOperation() map[string]incident {
 }
 
 func TestEachWayToBeStuckPagesWithinThirtyMinutes(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	incidents := incidentsOfTheFunction()
 	maps.Copy(incidents, incidentsOfAnOperation())
@@ -217,7 +217,7 @@ func TestEachWayToBeStuckPagesWithinThirtyMinutes(t *testing.T) {
 }
 
 func TestALateScanRaisesATicket(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
 		s := newSite(t, h)

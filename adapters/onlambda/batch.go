@@ -15,7 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -172,8 +172,8 @@ var errSQSTimeout = errors.New("SQS did not respond: " + vpcAdvice)
 // That leaves time to ack or nack once the outcome is stored.
 // A call that waits for its turn ends then too.
 func (s invocationDeadlineSource) callWithDeadline(ctx context.Context, f func(context.Context) error) error {
-	end := ctxdeadline.HardDeadline(ctx).Add(settleTimeout)
-	ctx, cancel := context.WithDeadline(ctxdeadline.WithHardDeadline(ctx, end), end)
+	end := detachedctx.HardDeadline(ctx).Add(settleTimeout)
+	ctx, cancel := context.WithDeadline(detachedctx.WithHardDeadline(ctx, end), end)
 	defer cancel()
 	var err error
 	select {
@@ -207,7 +207,7 @@ func (s invocationDeadlineSource) Settle(
 		return s.lambdaCapableSource.Settle(ctx, m, settlement)
 	}
 	if settlement.Disposition == queue.Acked {
-		settlement = queue.Settlement{Disposition: queue.Acked}
+		settlement = queue.Settlement{Disposition: queue.Acked} // Drops LingerUntil, which allows that wait.
 	}
 	err = s.callWithDeadline(ctx, func(ctx context.Context) (err error) {
 		moved, err = s.lambdaCapableSource.Settle(ctx, m, settlement)

@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/audit"
@@ -255,7 +255,7 @@ func TestAnImportedKeyIsNotPaid(t *testing.T) {
 // A schedule runs a worker for 45 s, and its last poll ends with the minute. After an outage, a message must not keep
 // returning into that poll.
 func TestAWorkerOnAScheduleFinishesAfterAnOutage(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	inBubble(t, "refunds.fifo", func(t *testing.T, h *harness) {
 		h.allowReceives("100")

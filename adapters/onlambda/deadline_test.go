@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/onlambda"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
@@ -47,7 +47,7 @@ func TestNoHandlerStartsInTheLastThird(t *testing.T) {
 }
 
 func TestABatchThatIsFarTooLargeMakesNoDeadLetter(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, window := range []time.Duration{0, time.Minute} {
 		inBubble(t, "refunds", func(_ *testing.T, h *harness) {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -30,7 +30,7 @@ import (
 const (
 	handlerMargin  = 7 * time.Second
 	storeMargin    = 2 * time.Second
-	settleTimeout  = ctxdeadline.BatchSettleTimeout // after the store's calls
+	settleTimeout  = detachedctx.BatchSettleTimeout // after the store's calls
 	flushMargin    = time.Second
 	responseMargin = 100 * time.Millisecond
 
@@ -144,7 +144,7 @@ func (h *lambdaHandler) runInvocation(ctx context.Context, do invocationFunc) er
 	// for the calls that store their outcomes.
 	working, stop := context.WithDeadline(ctx, deadline.Add(-handlerMargin))
 	defer stop()
-	working = ctxdeadline.WithHardDeadline(working, deadline.Add(-storeMargin))
+	working = detachedctx.WithHardDeadline(working, deadline.Add(-storeMargin))
 
 	h.leakGuard.beginInvocation()
 	var reported string

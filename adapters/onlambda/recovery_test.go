@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
@@ -48,7 +48,7 @@ func (s checkedStore) Check(ctx context.Context) error {
 }
 
 func TestAnHoursOutageMakesNoDeadLetter(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	bank := func(fail func(context.Context, string) error) func(*harness, func() bool) {
 		return func(h *harness, down func() bool) {

@@ -19,7 +19,7 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -170,7 +170,7 @@ func TestLargeDeadLetter(t *testing.T) {
 
 // A dead-letter queue may take less than its queue, as those do that were made when 256 KiB were the most.
 func TestMessageThatTheDeadLetterQueueDoesNotTake(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for name, c := range map[string]struct {
 		queue, dead int
 		attributes  int

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
 	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
+	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -71,7 +71,7 @@ func (e Envelope) unwrap(m *queue.Message, body string) {
 // backdateSentAt makes sent the message's time of sending if it is earlier. clock says where it comes from. The age
 // matters, because a message may be so old that the store has forgotten its idempotency key.
 func backdateSentAt(m *queue.Message, sent time.Time, clock string) {
-	if !ctxdeadline.Earliest(m.SentAt, sent).Equal(m.SentAt) {
+	if !optionaltime.Earliest(m.SentAt, sent).Equal(m.SentAt) {
 		m.SentAt = sent
 		m.SentAtSource = clock
 	}

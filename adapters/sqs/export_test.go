@@ -7,7 +7,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -38,7 +38,7 @@ func NextDeadLetter(
 ) (map[string]types.MessageAttributeValue, error) {
 	p, _ := parseOriginalAttributes(received)
 	return deadLetterAttributeBuilder{
-		settlement: d, source: "work", sentAt: ctxdeadline.Earliest(sent, p.SentAt), original: p.values,
+		settlement: d, source: "work", sentAt: optionaltime.Earliest(sent, p.SentAt), original: p.values,
 	}.buildWithinBytes(maxMessageBytes)
 }
 

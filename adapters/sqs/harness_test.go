@@ -21,7 +21,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -35,7 +35,7 @@ type harness struct {
 	client *sqs.Client
 	queue  string // URLs
 	dead   string
-	log    testenv.SyncBuffer
+	log    basetest.SyncBuffer
 }
 
 // inBubble runs a test on fake time with a queue in the process. At its end nothing may be left running: the bubble

@@ -22,7 +22,7 @@ import (
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
@@ -173,7 +173,7 @@ func TestServerCheck(t *testing.T) {
 var shortPolls = adapter.Config{WaitTime: 2 * time.Second}
 
 func TestServerContract(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	harness := contractHarness(t, func() *sqs.Client { return serverClient(t) }, shortPolls, false, patience(t))
 	harness.KnownFailures = knownOf(t, false)
@@ -181,7 +181,7 @@ func TestServerContract(t *testing.T) {
 }
 
 func TestServerContractOfAFIFOQueue(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	harness := contractHarness(t, func() *sqs.Client { return serverClient(t) }, shortPolls, true, patience(t))
 	harness.KnownFailures = knownOf(t, true)
@@ -248,7 +248,7 @@ func deviates() map[string][]string {
 
 // SQS-13: what the server does with deduplication is told, whatever it is.
 func TestSQS13_ServerDeviations(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	server := serverName(t)
 	expected, known := deviates()[server]

@@ -16,7 +16,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -41,14 +41,14 @@ func listen(t *testing.T) (endpoint, queue string) {
 }
 
 func TestQueueNeedsARegion(t *testing.T) {
-	testenv.SetIsolatedAWSEnv(t, map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
+	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
 	err := adapter.Queue("https://queues.example.com/1/work").Check(t.Context())
 	wantError(t, err, true, "work", "no region", "set AWS_REGION", "AWS_PROFILE")
 }
 
 func TestQueueNeedsCredentials(t *testing.T) {
 	endpoint, queue := listen(t)
-	testenv.SetIsolatedAWSEnv(t, map[string]string{"AWS_ENDPOINT_URL": endpoint})
+	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_ENDPOINT_URL": endpoint})
 	err := adapter.Queue(queue).Check(t.Context())
 	wantError(t, err, true, "work", "no credentials", "AWS_PROFILE", "AWS_ACCESS_KEY_ID=test")
 }
@@ -62,7 +62,7 @@ func TestQueueAsksNoMetadataServiceBesideALocalServer(t *testing.T) {
 		w.WriteHeader(http.StatusNotFound)
 	}))
 	defer metadata.Close()
-	testenv.SetIsolatedAWSEnv(t, map[string]string{
+	basetest.SetIsolatedAWSEnv(t, map[string]string{
 		"AWS_ENDPOINT_URL": endpoint, "AWS_EC2_METADATA_DISABLED": "",
 		"AWS_EC2_METADATA_SERVICE_ENDPOINT": metadata.URL,
 	})
@@ -76,7 +76,7 @@ func TestQueueAsksNoMetadataServiceBesideALocalServer(t *testing.T) {
 }
 
 func TestQueueNeedsAProfileThatExists(t *testing.T) {
-	testenv.SetIsolatedAWSEnv(t, map[string]string{"AWS_PROFILE": "missing"})
+	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_PROFILE": "missing"})
 	err := adapter.Queue(goodURL).Check(t.Context())
 	wantError(t, err, true, "work", "the AWS configuration does not load", "missing")
 }
@@ -84,7 +84,7 @@ func TestQueueNeedsAProfileThatExists(t *testing.T) {
 func TestQueueChecksTheQueue(t *testing.T) {
 	endpoint, queue := listen(t)
 	for _, name := range []string{"AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_SQS"} {
-		testenv.SetIsolatedAWSEnv(t, map[string]string{
+		basetest.SetIsolatedAWSEnv(t, map[string]string{
 			name: endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 		})
 		s := adapter.Queue(queue)
@@ -106,12 +106,12 @@ func TestQueueTakesTheRegionOfTheURL(t *testing.T) {
 	keys := map[string]string{
 		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 	}
-	testenv.SetIsolatedAWSEnv(t, keys)
+	basetest.SetIsolatedAWSEnv(t, keys)
 	const url = "https://sqs.ap-south-1.amazonaws.com/123456789012/missing"
 	err := adapter.Queue(url).Check(t.Context())
 	wantError(t, err, true, "in region ap-south-1")
 	keys["AWS_REGION"] = "eu-central-1"
-	testenv.SetIsolatedAWSEnv(t, keys)
+	basetest.SetIsolatedAWSEnv(t, keys)
 	err = adapter.Queue(url).Check(t.Context())
 	// What is set counts, and a server that is not AWS has no regions in its URLs.
 	wantError(t, err, true, "in region eu-central-1")
@@ -119,10 +119,10 @@ func TestQueueTakesTheRegionOfTheURL(t *testing.T) {
 
 func TestQueueWithSettings(t *testing.T) {
 	endpoint, queue := listen(t)
-	testenv.SetIsolatedAWSEnv(t, map[string]string{
+	basetest.SetIsolatedAWSEnv(t, map[string]string{
 		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 	})
-	var out testenv.SyncBuffer
+	var out basetest.SyncBuffer
 	settings := adapter.Config{
 		VisibilityTimeout: 7 * time.Minute, Envelope: adapter.SNS, Logger: slog.New(slog.NewTextHandler(&out, nil)),
 	}
@@ -160,7 +160,7 @@ func TestQueueThatIsCanceledDoesNotBlameTheCredentials(t *testing.T) {
 
 // A consumer takes the reconcile group of its records from the capabilities, before anything has read the environment.
 func TestQueueKnowsItsCapabilitiesBeforeItIsUsed(t *testing.T) {
-	testenv.SetIsolatedAWSEnv(t, nil)
+	basetest.SetIsolatedAWSEnv(t, nil)
 	for url, want := range map[string]string{
 		goodURL:           "the queue work of the account 000000000000",
 		goodURL + ".fifo": "the queue work.fifo of the account 000000000000",
@@ -180,7 +180,7 @@ func TestQueueKnowsItsCapabilitiesBeforeItIsUsed(t *testing.T) {
 
 func TestQueueReceivesWithoutACheck(t *testing.T) {
 	endpoint, url := listen(t)
-	testenv.SetIsolatedAWSEnv(t, map[string]string{
+	basetest.SetIsolatedAWSEnv(t, map[string]string{
 		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 	})
 	client := sqs.New(sqs.Options{

@@ -10,8 +10,8 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -22,7 +22,7 @@ func (h *harness) listFlags(phase string, ids ...string) string {
 }
 
 func TestTwoHundredRefundsRunAgainWithTwoCommands(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	const refunds = 200
 	for phase, response := range map[string]error{"failed": errDeclined, "unknown": errRequestLost} {
 		t.Run(phase, func(t *testing.T) {

@@ -14,9 +14,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -200,7 +200,7 @@ func TestGivenUpOperationRunsAgainOnlyByItsOwnDecision(t *testing.T) {
 
 // The story of a renamed queue: an unknown refund names the old source, and each remedy of the advice resolves it.
 func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	const old = "the queue old-refunds"
 	for name, remedy := range map[string]func(*shop, *string){
 		"redrive": func(s *shop, _ *string) {
@@ -255,7 +255,7 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 }
 
 func TestALongLoopIsFinishedWithThePrintedCommand(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onEachBroker(t, func(s *shop, flags string, send func(string)) {
 		last := errReset
 		s.longLoop(&last)

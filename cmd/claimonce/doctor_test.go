@@ -19,7 +19,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
@@ -111,7 +111,7 @@ func inFlightAre(n int) func(http.Header, []byte) []byte {
 
 // Each mistake is planted alone, and is the only thing that is found wrong.
 func TestDoctorFindsEachMistakeAndNoOther(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	const key = queue.DefaultKeyAttribute
 	for name, c := range map[string]struct {
 		plant func(w *ward) // before the queues are made

@@ -16,9 +16,9 @@ import (
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/cost"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
 )
@@ -42,7 +42,7 @@ func TestEstimateIsWhatIsBilled(t *testing.T) {
 				func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 					return dedupetest.RunAsOnlyStep(ctx, op, "charge",
 						func(context.Context, string) (dedupe.Result, error) {
-							return dedupe.Result{Body: testenv.IncompressibleBytes(size)}, nil
+							return dedupe.Result{Body: basetest.IncompressibleBytes(size)}, nil
 						})
 				})
 			if s.Err != nil {

@@ -12,9 +12,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
@@ -69,7 +69,7 @@ func TestExportCopiesBeforeItRemoves(t *testing.T) {
 
 // After its export, the key ran again and that record expired too. Nobody has a copy of the second record.
 func TestRemovalLeavesARecordThatTheFileLacks(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, h *harness) {
 		h.fillPages()
 		time.Sleep(30 * day)
@@ -116,7 +116,7 @@ func (h *harness) void(id string) {
 func (h *harness) completeVoided(id string, size int) {
 	t, client := h.t, h.dedupeClient(dedupe.Config{})
 	h.void(id)
-	res := &dedupe.Result{Status: 200, Body: testenv.IncompressibleBytes(size)}
+	res := &dedupe.Result{Status: 200, Body: basetest.IncompressibleBytes(size)}
 	time.Sleep(40 * day)
 	_, err := triage.ResolveOutcome(t.Context(), client, h.wantState(keyOf(id), store.StateRetryable), "ann", "paid",
 		store.StateCompleted, res)

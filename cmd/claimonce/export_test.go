@@ -22,9 +22,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 )
 
 // export runs the command with a new file of this name, and returns the file's text and what the command printed.
@@ -182,7 +182,7 @@ func TestResultsAreExportedAsJSONOrText(t *testing.T) {
 }
 
 func TestAnInterruptedExportLeavesNoFileThatLooksComplete(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, h *harness) {
 		h.fillPages()
 		time.Sleep(30 * day)
@@ -213,7 +213,7 @@ func TestAnInterruptedExportLeavesNoFileThatLooksComplete(t *testing.T) {
 }
 
 func TestALongExportLogsItsProgress(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, h *harness) {
 		h.fillPages()
 		text, printed := h.export("--rate 0.01", "all.csv")
@@ -390,7 +390,7 @@ func TestExportSaysWhyAnImportedKeyHasNoResult(t *testing.T) {
 
 // A new shell may have another profile, whose table has the same name. The old cursors would be valid there.
 func TestAnExportIsNotResumedInAnotherAccount(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, h *harness) {
 		h.fillPages()
 		line := "export " + filepath.Join(t.TempDir(), "all.csv")

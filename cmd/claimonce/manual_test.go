@@ -20,7 +20,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 const manual = "../../docs/cli.md"
@@ -205,7 +205,7 @@ func pages(t *testing.T) map[string]string {
 
 // Every command that a page prints is understood: its flags exist, and what it needs is there.
 func TestPrintedCommandsAreUnderstood(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	all := pages(t)
 	onCall(t, func(t *testing.T, h *harness) {
 		newWard(h).open()

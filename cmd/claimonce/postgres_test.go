@@ -17,10 +17,10 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
@@ -97,7 +97,7 @@ func TestPostgresOperatorLooksAndDecides(t *testing.T) {
 func TestPostgresExportsAndPurges(t *testing.T) { exportsAndPurges(t, pgtest.NewSchemaURL) }
 
 func TestExportsAndPurgesBehindPgBouncer(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	exportsAndPurges(t, pgtest.PgBouncerURL)
 }
 
@@ -159,7 +159,7 @@ func TestPostgresDoctorNoticesThatNothingDeletesExpiredRecords(t *testing.T) {
 }
 
 func TestPostgresRedrivesByTheRecord(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	h, _ := onPostgres(t, pgtest.NewSchemaURL)
 	client, brokers := openTopics(h, "refunds", "refunds.dead")
 	for id, err := range map[string]error{"lost": dedupe.Unknown(errReset), "declined": dedupe.Permanent(errReset)} {

@@ -12,8 +12,8 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
@@ -165,7 +165,7 @@ func TestAForgedIdentityChangesNoRecordAndLosesNoLetter(t *testing.T) {
 }
 
 func TestARedriveKeepsTheFirstMessageID(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, h *harness) {
 		s := openShop(h)
 		s.change, s.down = func(c *consumer.Config) { c.Key = consumer.MessageIDAsKey() }, true

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/ops/admin/kafkaadmin"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -235,7 +235,7 @@ func (h *harness) produceDeadLetters(client *kgo.Client, n, size int) {
 }
 
 func TestRedriveOnKafkaPassesALetterThatStays(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, h *harness) {
 		const deadLetters = 20_000
 		h.store = memstore.New()
@@ -254,7 +254,7 @@ func TestRedriveOnKafkaPassesALetterThatStays(t *testing.T) {
 }
 
 func TestRedriveOnKafkaSaysWhenItsMemoryIsFull(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, h *harness) {
 		client, brokers := openTopics(h, "refunds", "refunds.dead")
 		h.produceDeadLetters(client, 3000, 32<<10)

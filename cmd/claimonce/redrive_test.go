@@ -21,9 +21,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
@@ -352,7 +352,7 @@ func TestAnUnreadableRecordIsNotPrintedAsAbsent(t *testing.T) {
 
 // The window is a day, so that the brokers still have the dead letters when it is over.
 func TestAnOldLetterGoesBackOnlyWhileItHasARecord(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onEachBroker(t, func(s *shop, flags string, send func(string)) {
 		s.down = true
 		s.change = func(c *consumer.Config) {
@@ -404,7 +404,7 @@ func TestRedriveSaysIfARetryOnlyAddsNulls(t *testing.T) {
 
 // SQS cuts a dead letter's detail, and the record's reason comes first in it.
 func TestTheLetterOfALongLoopKeepsItsWarningAndItsIdentity(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	long := errors.New(strings.Repeat("no ", rules.MaxReasonBytes))
 	for _, last := range []error{dedupe.NotCommitted(long), dedupe.Permanent(long), long} {
 		onCall(t, func(t *testing.T, h *harness) {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -93,7 +93,7 @@ func TestNoRecordIsReadForAMovedLetterWithoutAType(t *testing.T) {
 }
 
 func TestALetterOfAnUnknownTypeIsRedrivenOnceItHasARoute(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onEachBroker(t, func(s *shop, flags string, send func(string)) {
 		s.change = func(c *consumer.Config) {
 			typeInTheBody(c)

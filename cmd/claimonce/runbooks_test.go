@@ -17,9 +17,9 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -73,7 +73,7 @@ func drills() map[string][]func(*drill) {
 // The commands come from the page, so a runbook cannot gain or change a command that no drill runs.
 // Its commands may not scan, unless scanningRunbooks names it.
 func TestRunbooksEndTheirIncidents(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	byHeading := runbooks(t, readFile(t, runbookPage))
 	delete(byHeading, statementRunbook) // It starts processes, so runbooks_long_test.go has its test.

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/largetable"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -25,8 +25,8 @@ const (
 // This benchmark is a test, because only a test can have fake time. Fake time hides the CPU: add -cpuprofile to see
 // it. The serial part is under tablescan.(*run).receive, and the synthetic table's own is under largetable.
 func TestCompareAndExportKeepUpWithALargeTable(t *testing.T) {
-	if testenv.Race {
-		testenv.SkipToJob(t, "release/bench", "too slow under the race detector")
+	if basetest.Race {
+		basetest.SkipToJob(t, "release/bench", "too slow under the race detector")
 	}
 	for _, command := range []string{"compare", "jsonl", "csv"} {
 		for _, records := range []int64{400_000, 1_200_000, targetRecords} {

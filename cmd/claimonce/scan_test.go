@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/largetable"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
@@ -46,7 +46,7 @@ func (h *harness) fillPages() {
 		_, err := dedupetest.Do(h.t.Context(), h.dedupeClient(dedupe.Config{MaxResultBytes: 350 << 10}),
 			keyOf(fmt.Sprint("k", i)), []byte("1"),
 			func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-				return dedupe.Result{Body: testenv.IncompressibleBytes(300 << 10)}, nil
+				return dedupe.Result{Body: basetest.IncompressibleBytes(300 << 10)}, nil
 			})
 		if err != nil {
 			h.t.Fatal(err)
@@ -125,7 +125,7 @@ func TestALargeScanFirstPrintsItsTimeAndCost(t *testing.T) {
 }
 
 func TestScansSurviveFiveMinutesOfErrors(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, h *harness) {
 		h.fillPages()
 		for line, code := range h.scanningCommands() {
@@ -138,7 +138,7 @@ func TestScansSurviveFiveMinutesOfErrors(t *testing.T) {
 }
 
 func TestAParallelExportResumesWithEachRecordOnce(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, h *harness) {
 		const records = 20_000
 		h.grow(records)

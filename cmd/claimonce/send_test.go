@@ -11,8 +11,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -62,7 +62,7 @@ func TestSendOnKafka(t *testing.T) {
 }
 
 func TestSendNamesAnOperationOnlyIfItsFlagDoes(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onEachBroker(t, func(s *shop, flags string, _ func(string)) {
 		s.env["CLAIMONCE_OPERATION"] = "mail"
 		to := strings.NewReplacer("-o refund", "", "--dead-letters refunds.dead", "").Replace(flags)

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 )
@@ -46,7 +46,7 @@ func TestExportOfAnEmptyPeriodSucceeds(t *testing.T) {
 }
 
 func TestAResumedExportStillChecksItsNames(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, h *harness) {
 		h.fillPages()
 		for flags, code := range map[string]int{

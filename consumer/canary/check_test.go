@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/canary"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/broker/canarymsg"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -103,7 +103,7 @@ func TestCanaryTellsWhatArrived(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
-				log := &testenv.SyncBuffer{}
+				log := &basetest.SyncBuffer{}
 				h.Config.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 				h.Config.Tenant = consumer.TenantAttribute("Tenant")
 				if c.cfg != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -30,7 +30,7 @@ const (
 )
 
 func TestEveryCrashPassesCorrectHandlers(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	trials := map[string]trial{
 		"a release only after a decline": {
@@ -95,7 +95,7 @@ func payAndBook(ctx context.Context, key string, s *shop) (string, error) {
 // If a lookup function finds the payment, the step never runs again, and the booking is lost.
 // With a key, the booking repeats.
 func TestEveryCrashFindsASecondEffectInAStep(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	trials := map[string]trial{}
 	add := func(name string, effect effectOf, tr trial) {

@@ -16,8 +16,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -331,7 +331,7 @@ func TestNewMessageNeverCountsAsAccepted(t *testing.T) {
 }
 
 func TestFrozenDestinationDoesNotDelayAnother(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, broken := range []string{"frozen", "sluggish"} {
 		synctest.Test(t, func(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
 )
 
 // This file holds the numbers behind the alerts on stuck operations. They come from the reconciler's scan of the table,
@@ -61,14 +61,14 @@ func (r *Reconciler) Backlog() Backlog {
 		b.NeedsOperator += listed.NeedsOperator
 		b.ExhaustedJobs += listed.ExhaustedJobs
 		b.Unknown += listed.Unknown
-		b.ListedSince = ctxdeadline.Earliest(b.ListedSince, listed.ListedSince)
+		b.ListedSince = optionaltime.Earliest(b.ListedSince, listed.ListedSince)
 		b.Unsent += listed.Unsent
-		b.UnsentSince = ctxdeadline.Earliest(b.UnsentSince, listed.UnsentSince)
+		b.UnsentSince = optionaltime.Earliest(b.UnsentSince, listed.UnsentSince)
 		b.ExpiredLeases += lost.Records
-		b.LeaseExpiredSince = ctxdeadline.Earliest(b.LeaseExpiredSince, lost.Since)
+		b.LeaseExpiredSince = optionaltime.Earliest(b.LeaseExpiredSince, lost.Since)
 		hung, since := res.hung.count()
 		b.HungLookups += hung
-		b.HungSince = ctxdeadline.Earliest(b.HungSince, since)
+		b.HungSince = optionaltime.Earliest(b.HungSince, since)
 	}
 	return b
 }
@@ -123,10 +123,10 @@ type backlogCounts struct {
 func (c backlogCounts) plus(u backlogCounts) backlogCounts {
 	return backlogCounts{
 		Listed: c.Listed + u.Listed, NeedsOperator: c.NeedsOperator + u.NeedsOperator, Unknown: c.Unknown + u.Unknown,
-		ListedSince: ctxdeadline.Earliest(c.ListedSince, u.ListedSince), Unsent: c.Unsent + u.Unsent,
-		UnsentSince:    ctxdeadline.Earliest(c.UnsentSince, u.UnsentSince),
+		ListedSince: optionaltime.Earliest(c.ListedSince, u.ListedSince), Unsent: c.Unsent + u.Unsent,
+		UnsentSince:    optionaltime.Earliest(c.UnsentSince, u.UnsentSince),
 		ExhaustedJobs:  c.ExhaustedJobs + u.ExhaustedJobs,
-		ExhaustedSince: ctxdeadline.Earliest(c.ExhaustedSince, u.ExhaustedSince),
+		ExhaustedSince: optionaltime.Earliest(c.ExhaustedSince, u.ExhaustedSince),
 	}
 }
 
@@ -142,7 +142,7 @@ func (c backlogCounts) shouldEscalate() bool {
 func (c backlogCounts) withJobsEscalated() backlogCounts {
 	if c.shouldEscalate() {
 		c.NeedsOperator += c.ExhaustedJobs
-		c.ListedSince = ctxdeadline.Earliest(c.ListedSince, c.ExhaustedSince)
+		c.ListedSince = optionaltime.Earliest(c.ListedSince, c.ExhaustedSince)
 		c.ExhaustedJobs = 0
 	}
 	return c

@@ -15,8 +15,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -104,7 +104,7 @@ func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 
 // Records of other operations, and those that are left to operators, cost nothing or next to nothing.
 func TestWhatIsNotOursIsNotRead(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store, b := &counted{Store: memstore.New()}, newBank()
@@ -202,7 +202,7 @@ func TestObserveAndStop(t *testing.T) {
 
 // However often nobody knows, the pause stays at its longest.
 func TestLongestPause(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client := newClient(t, memstore.New(), withoutLookups)

@@ -274,17 +274,17 @@ func (p *attentionListPass) countRecord(ctx context.Context, rec store.Record) {
 	// true once ten of the operation's records wait for an operator. All then count as urgent, so the load is skipped.
 	case !p.ByOperation[r.operation].shouldEscalate() && r.isExhaustedJob(ctx, rec.Key):
 		p.addCounts(r.operation, backlogCounts{Listed: 1, ExhaustedJobs: 1, ExhaustedSince: rec.Attention.At})
-		p.addKnownOutcomeCandidate(r, entry)
+		p.shortlistEntryForLoading(r, entry)
 	// No lookup is pending for the rest, such as a refund that is out of attempts or still waits for its redelivery.
 	default:
 		p.addCounts(r.operation, backlogCounts{Listed: 1, NeedsOperator: 1, ListedSince: rec.Attention.At})
-		p.addKnownOutcomeCandidate(r, entry)
+		p.shortlistEntryForLoading(r, entry)
 	}
 }
 
-// addKnownOutcomeCandidate keeps a listed record in any other state than unknown, if the reconciler has yet to look at
+// shortlistEntryForLoading keeps a listed record in any other state than unknown, if the reconciler has yet to look at
 // it. It may need work all the same: a retry may have claimed it, and that worker may have died.
-func (p *attentionListPass) addKnownOutcomeCandidate(r *operationReconciler, entry attentionListEntry) {
+func (p *attentionListPass) shortlistEntryForLoading(r *operationReconciler, entry attentionListEntry) {
 	if !r.shouldLoadRecord(entry) {
 		return
 	}

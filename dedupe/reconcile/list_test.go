@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
@@ -206,7 +206,7 @@ func TestCountThatCannotBeRenewedTurnsStaleAndKeepsItsNumbers(t *testing.T) {
 }
 
 func TestSlowProviderLeavesTheCountFresh(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	inFleet(t, func(_ *testing.T, f *fleet) {
 		f.put("a", "tired", 1, exhausted)

@@ -14,8 +14,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
@@ -243,7 +243,7 @@ func TestTheMaxLatencyOnAClockThatIsWrong(t *testing.T) {
 
 // The scan finds what the engine's clock says is over, and nothing else.
 func TestTheScanOnAClockThatIsWrong(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store := skewed{memstore.New(), 30 * time.Hour}
@@ -268,7 +268,7 @@ func TestTheScanOnAClockThatIsWrong(t *testing.T) {
 // One lookup that hangs keeps one goroutine for itself and nothing else: others go on being resolved, and its
 // record is looked up again when it has returned.
 func TestALookupThatHangsIsNotRepeated(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client := newClient(t, memstore.New(), withoutLookups)
@@ -353,7 +353,7 @@ func setOwner(t *testing.T, records *memstore.Store, owner string) {
 
 // What cannot be sent is tried less and less often, and what never can be is left to operators, who are told once.
 func TestWhatCannotBeSent(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		err         error

@@ -13,13 +13,13 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-var chaosRuns = flag.Uint64("chaos-runs", testenv.SeedCount(5, 15),
+var chaosRuns = flag.Uint64("chaos-runs", basetest.SeedCount(5, 15),
 	"how many chaos tests of each kind; a thousand take a few minutes")
 
 const chaosOperations = 6
@@ -28,7 +28,7 @@ const chaosOperations = 6
 // die, or are paused for as long as the kind of provider allows, at any point. Whatever happens, each operation is paid
 // once, sends its one message, and ends completed.
 func TestChaos(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, k := range map[string]provider{
 		"voids":           {voids: true, pause: 7200},
@@ -37,7 +37,7 @@ func TestChaos(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			for seed := range testenv.Seeds(t, *chaosRuns) {
+			for seed := range basetest.Seeds(t, *chaosRuns) {
 				synctest.Test(t, func(t *testing.T) { newChaosTest(t, k, seed).run(seed) })
 			}
 		})

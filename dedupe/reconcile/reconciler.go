@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -130,7 +130,7 @@ func newReconciler(resolvers ...*operationReconciler) *Reconciler {
 //
 // It always returns nil. Failures go to Observe and the logger, and are retried.
 func (r *Reconciler) Run(ctx context.Context) error {
-	workCtx, end := ctxdeadline.WithGracePeriod(ctx, r.firstOperationReconciler().tuning.LookupDrainTimeout)
+	workCtx, end := detachedctx.WithGracePeriod(ctx, r.firstOperationReconciler().tuning.LookupDrainTimeout)
 	defer end()
 	d := &passCoordinator{Reconciler: r, checkpoint: newCheckpoint(r)}
 	drain := d.startQueueWorkers(ctx, workCtx)
@@ -153,7 +153,7 @@ func (r *Reconciler) RunOnce(ctx context.Context) error {
 	starting, cancel := withDeadlineFraction(ctx, deadline, 2, 3)
 	defer cancel()
 	// No new work begins after starting has ended. Lookups that are under way may finish until workCtx ends.
-	workCtx, end := ctxdeadline.WithGracePeriod(ctx, r.firstOperationReconciler().tuning.LookupDrainTimeout)
+	workCtx, end := detachedctx.WithGracePeriod(ctx, r.firstOperationReconciler().tuning.LookupDrainTimeout)
 	defer end()
 	workCtx, cancelWork := withDeadlineFraction(workCtx, deadline, 1, 1)
 	defer cancelWork()

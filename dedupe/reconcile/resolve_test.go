@@ -13,8 +13,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -138,7 +138,7 @@ func TestVoidedKeysStayDead(t *testing.T) {
 // whatever the timing, each operation is paid once and ends completed.
 func TestRandomDeathsAndPauses(t *testing.T) {
 	t.Parallel()
-	for seed := range testenv.Seeds(t, testenv.SeedCount(10, 30)) {
+	for seed := range basetest.Seeds(t, basetest.SeedCount(10, 30)) {
 		synctest.Test(t, func(t *testing.T) { randomRun(t, seed) })
 	}
 }
@@ -380,7 +380,7 @@ func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 
 // While too many lookups hang nothing is taken: a record must not be given up without having been looked up.
 func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client := newClient(t, memstore.New(), withoutLookups)

@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -310,7 +310,7 @@ func TestAnotherProcessTakesTheScanOver(t *testing.T) {
 }
 
 func TestProcessesThatKeepCrashingGetThroughTheTable(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	inFleet(t, func(_ *testing.T, f *fleet) {
 		keys := f.abandon(reconcileGroup, "a", 100)

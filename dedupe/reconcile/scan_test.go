@@ -11,15 +11,15 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
 // Records that nobody will ever ask for again: their messages are gone.
 func TestWhatNoListHolds(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		recovery dedupe.Recovery
@@ -217,7 +217,7 @@ func TestStoreThatListsNothing(t *testing.T) {
 
 // Processes that are restarted all the time find everything between them, though each sees little.
 func TestTheScanOfShortLives(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, b := newClient(t, memstore.New(), withoutLookups), newBank()

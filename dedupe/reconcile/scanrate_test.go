@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -121,7 +121,7 @@ func onLambda(t *testing.T, s *largeTable, cfg reconcile.Config) func() reconcil
 
 func inEachDeployment(t *testing.T, test func(*testing.T, deployment)) {
 	t.Helper()
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for name, deploy := range map[string]deployment{"container": inContainer, "Lambda": onLambda} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"
 )
@@ -170,7 +170,7 @@ func (s *codecAndBlobStorage) callWithTimeout(
 		defer safecall.Recover(&err, "the codec or the blob store")
 		res, err = keep()
 	}()
-	waiting, cancel := ctxdeadline.WithGracePeriod(ctx, cancelGracePeriod)
+	waiting, cancel := detachedctx.WithGracePeriod(ctx, cancelGracePeriod)
 	defer cancel()
 	select {
 	case <-done:

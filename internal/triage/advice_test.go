@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
@@ -74,7 +74,7 @@ func TestAdviceForUnsentMessagesSaysToFixTheirDestination(t *testing.T) {
 
 // It tries every order of three events, and looks at each record at once and hours later.
 func TestEveryChoiceIsAllowedAndOfferedOnce(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	withBacklog(t, func(t *testing.T, b backlog) {
 		events := eventsOf(b)
 		offered := map[triage.Action]bool{}

@@ -19,7 +19,7 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 // The same random calls go to awstest and to a third-party server, and each response of one is compared with the
@@ -87,7 +87,7 @@ type pair struct {
 
 func newPair(t *testing.T, other string, known known) *pair {
 	t.Helper()
-	n := 1 + testenv.FirstSeed(t)
+	n := 1 + basetest.FirstSeed(t)
 	t.Logf("against %s", other)
 	return &pair{T: t, Rand: rand.New(rand.NewPCG(n, 0)), other: other, known: known, met: map[string]bool{}}
 }

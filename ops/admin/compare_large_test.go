@@ -11,7 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/store"
 )
@@ -74,7 +74,7 @@ func (d *day) compareAmongFailures(thousands int) {
 
 // It measures the whole heap, so it must not run in parallel.
 func TestCompareNeedsNoMoreMemoryForALargerTable(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onADay(t, func(d *day) {
 		var heaps []int64
 		d.Progress = func(p admin.ScanProgress) {

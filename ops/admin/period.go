@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
 )
 
 // This file handles the edges of the period that a provider's statement covers, for Client.Compare. A provider books a
@@ -104,7 +104,7 @@ func (c *statementComparer) checkPaymentAtPeriodStart(e *stepWithStatementLines,
 	// hold a first payment.
 	case old, e.retried && c.straddlesStatementPeriods(e):
 		c.boundary.possibleDuplicates = append(c.boundary.possibleDuplicates, paid.location())
-		c.boundary.suggestedFrom = ctxdeadline.Earliest(c.boundary.suggestedFrom, e.firstAttemptAt)
+		c.boundary.suggestedFrom = optionaltime.Earliest(c.boundary.suggestedFrom, e.firstAttemptAt)
 	}
 	c.boundary.anyInPeriod = c.boundary.anyInPeriod || !old
 }
@@ -115,7 +115,7 @@ func (c *statementComparer) checkMissingAtPeriodStart(e *stepWithStatementLines)
 	due := e.endedAt.Add(c.MaxLatency).Before(c.To)
 	if due && e.endedAt.After(c.From) && c.straddlesStatementPeriods(e) {
 		c.boundary.unbookedRecords = append(c.boundary.unbookedRecords, e.key.String())
-		c.boundary.suggestedFrom = ctxdeadline.Earliest(c.boundary.suggestedFrom, e.firstAttemptAt)
+		c.boundary.suggestedFrom = optionaltime.Earliest(c.boundary.suggestedFrom, e.firstAttemptAt)
 	}
 }
 

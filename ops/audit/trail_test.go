@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -177,7 +177,7 @@ func TestFileEndsATornLine(t *testing.T) {
 func TestLastDropsAreLoggedAtClose(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		said, gate := &testenv.SyncBuffer{}, make(chan struct{})
+		said, gate := &basetest.SyncBuffer{}, make(chan struct{})
 		trail := start(t, &kept{before: func([]audit.Entry) error { <-gate; return nil }},
 			audit.Config{BufferSize: 1, Logger: slog.New(slog.NewTextHandler(said, nil))},
 			audit.Timing{BatchSize: 1, EnqueueTimeout: time.Nanosecond})
@@ -215,7 +215,7 @@ func TestLastDropsAreLoggedAtClose(t *testing.T) {
 func TestATrailWithoutDropsAndFailuresLogsNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		said := &testenv.SyncBuffer{}
+		said := &basetest.SyncBuffer{}
 		trail := start(t, &kept{}, audit.Config{Logger: slog.New(slog.NewTextHandler(said, nil))})
 		for i := range 300 {
 			trail.Observe(t.Context(), completion(fmt.Sprint("k", i)))
@@ -230,7 +230,7 @@ func TestATrailWithoutDropsAndFailuresLogsNothing(t *testing.T) {
 func TestASinkThatHangsIsLoggedOnceItIsLateAndThenEachLogEvery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		said := &testenv.SyncBuffer{}
+		said := &basetest.SyncBuffer{}
 		sink, release := stuck()
 		trail := start(t, sink, audit.Config{Logger: slog.New(slog.NewTextHandler(said, nil))},
 			audit.Timing{Linger: time.Nanosecond, AppendTimeout: 5 * time.Second})

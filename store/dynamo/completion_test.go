@@ -15,8 +15,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -52,7 +52,7 @@ func TestTxCommitsTheWritesOfAllCalls(t *testing.T) {
 // nothing else has any.
 func TestEveryRecordHasTheWritesBesideItOnce(t *testing.T) {
 	t.Parallel()
-	for seed := range testenv.Seeds(t, 8) {
+	for seed := range basetest.Seeds(t, 8) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -113,7 +113,7 @@ func TestListingUnknownOutcomesReadsNoOtherRecord(t *testing.T) {
 
 // The filter expression and Finds say the same, to the millisecond; segments divide the table.
 func TestScanFindsWhatFindsSays(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)

@@ -15,8 +15,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -112,7 +112,7 @@ func (h harness) lasting(t *testing.T) (lasting, all int) {
 // Result and messages share one item. Near its limit the body may be left out, but the operation completes, every
 // message goes out, and the record still has room to say so.
 func TestMessagesSurviveAResultThatFillsTheItem(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	message := store.OutboxMessage{To: "replies", Body: make([]byte, engine.MaxOutboxBytes-100)}
 	h, sent := newHarness(t), 0

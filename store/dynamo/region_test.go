@@ -16,7 +16,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -320,7 +320,7 @@ func TestFailedReadDoesNotReviveAnOldVerdict(t *testing.T) {
 }
 
 func TestReadsThatKeepFailingAreLoggedAndStopWritesAfterFiveMinutes(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for name, fault := range map[string]awstest.Fault{
 		"throttled": awstest.Throttle("GetItem"),
 		"denied":    awstest.FailBefore("GetItem", http.StatusBadRequest, "AccessDeniedException"),

@@ -119,7 +119,7 @@ func (d *itemDecoder) propagateError(name string, in *itemDecoder) (failed bool)
 	if in.err == nil {
 		return false
 	}
-	if e, ok := in.err.(*ddbinspect.CorruptItemError); ok { //nolint:errorlint // made by noteBadAttribute, never wrapped
+	if e, ok := in.err.(*ddbinspect.CorruptItemError); ok { //nolint:errorlint // noteBadAttribute never wraps it
 		d.noteBadAttribute(name+"."+e.Attribute, e.Problem)
 	} else if d.err == nil {
 		d.err = in.err

@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -39,7 +39,7 @@ func TestReadFirstKeepsTheContract(t *testing.T) {
 // the writer of its revision asked for.
 func TestRandomWritersStoreWhatTheyAskFor(t *testing.T) {
 	t.Parallel()
-	for seed := range testenv.Seeds(t, 3) {
+	for seed := range basetest.Seeds(t, 3) {
 		synctest.Test(t, func(t *testing.T) {
 			h := newHarness(t)
 			w := &authors{random: rand.New(rand.NewPCG(seed, 3)), asked: map[string]store.Record{}}

@@ -20,8 +20,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
@@ -93,7 +93,7 @@ func local(url string) map[string]string {
 
 func TestTableUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the environment
 	server := awstest.New()
-	testenv.SetIsolatedAWSEnv(t, local(serve(t, server)))
+	basetest.SetIsolatedAWSEnv(t, local(serve(t, server)))
 	if _, err := dynamo.Setup(t.Context(), clientOf(server), "records"); err != nil {
 		t.Fatal(err)
 	}
@@ -149,7 +149,7 @@ func TestDDB22_OpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel /
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.SetIsolatedAWSEnv(t, c.vars)
+			basetest.SetIsolatedAWSEnv(t, c.vars)
 			err := dynamo.Table(c.table).Check(t.Context())
 			for _, part := range c.says {
 				if err == nil || !strings.Contains(err.Error(), part) {
@@ -187,7 +187,7 @@ func (e env) opener(t *testing.T, cfg dynamo.Config) func() (store.Store, error)
 
 // Reads that are not consistent are old here, by more than passes between a write and the look at it.
 func TestStoreKeepsTheContract(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	wantContractKept(t, dynamo.Config{})
 }

@@ -23,9 +23,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -415,7 +415,7 @@ func TestAWriteLeavesNothingOfAnOlderRecord(t *testing.T) {
 	h := newHarness(t)
 	all := samples()
 	names := slices.Sorted(maps.Keys(all))
-	random, key, expect := rand.New(rand.NewPCG(1+testenv.FirstSeed(t), 2)), keyOf(t), store.AbsentAt(noon)
+	random, key, expect := rand.New(rand.NewPCG(1+basetest.FirstSeed(t), 2)), keyOf(t), store.AbsentAt(noon)
 	for i := range 500 {
 		name := names[random.IntN(len(names))]
 		next := all[name].Clone()

@@ -14,11 +14,11 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/store/postgres/internal/testpool"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
 func TestEachEntryIsBookedOnceWhenCommitsAreLost(t *testing.T) {
@@ -30,7 +30,7 @@ func booksOnceWhenCommitsAreLost(t *testing.T, address func(testing.TB) string) 
 	onBothDrivers(t, func(t *testing.T, book booker) {
 		const operations = 100
 		p := &proxy{marker: aCommit, faults: []fault{loseRequest, loseResponse, none}}
-		b := bankOn(t, testpool.Connect(t, address(t), p.install))
+		b := bankOn(t, pooltest.Connect(t, address(t), p.install))
 		b.bookEach(t, operations, book(b, succeed), func(err error) bool { return errors.Is(err, store.ErrRejected) })
 		if p.seen.Load() <= operations {
 			t.Error("no COMMIT was lost")
@@ -56,7 +56,7 @@ func TestLostResponseWaitsForASlowCommit(t *testing.T) {
 }
 
 func TestSilentConnectionDoesNotKeepTheRecordLocked(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	p := &proxy{marker: aCommit, faults: []fault{goSilent, none}}
 	b := newBank(t, p.install)

@@ -17,12 +17,12 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/store/postgres/internal/testpool"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 	"github.com/claimonce/claimonce/store/postgres/pgaudit"
 )
 
@@ -92,7 +92,7 @@ func TestSendTxRejectsAnotherDatabase(t *testing.T) {
 	t.Parallel()
 	b := newBank(t)
 	schema := pgtest.QueryValue[string](t, b.pool, `SHOW search_path`)
-	other := testpool.Connect(t, b.pool.Config().ConnString(), func(c *pgxpool.Config) {
+	other := pooltest.Connect(t, b.pool.Config().ConnString(), func(c *pgxpool.Config) {
 		c.ConnConfig.Database = "template1"
 	})
 	client, err := dedupe.NewClient(b.store, dedupe.Config{
@@ -110,7 +110,7 @@ func TestSendTxRejectsAnotherDatabase(t *testing.T) {
 }
 
 func TestWaitForAConnectionEnds(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		recovery      dedupe.Recovery
@@ -197,18 +197,18 @@ func TestReaderMayStayOnAReadOnlyServer(t *testing.T) {
 	t.Parallel()
 	b := newBank(t)
 	b.put(t, store.Record{Key: key, State: store.StateCompleted})
-	reader := postgres.New(testpool.Connect(t, b.pool.Config().ConnString()+"&default_transaction_read_only=on"))
+	reader := postgres.New(pooltest.Connect(t, b.pool.Config().ConnString()+"&default_transaction_read_only=on"))
 	if rec, err := reader.Load(t.Context(), key); err != nil || rec.State != store.StateCompleted {
 		t.Errorf("got state %v and error %v, want the completed record", rec.State, err)
 	}
 }
 
 func TestRelayFollowsASwitchoverToTheStandby(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
-	pair, sent := testpool.NewReplicaPair(t), 0
+	pair, sent := pooltest.NewReplicaPair(t), 0
 	cfg := dedupe.Config{Sender: outbox.SendFunc(func(context.Context, store.OutboxBatch) error { sent++; return nil })}
-	b := process(t, bankOn(t, testpool.Connect(t, pair.MultiHostURL)).pool, dedupe.AtLeastOnce(), cfg)
+	b := process(t, bankOn(t, pooltest.Connect(t, pair.MultiHostURL)).pool, dedupe.AtLeastOnce(), cfg)
 	eager := dedupetest.EngineOf(b.client).WithTimeouts(engine.Timeouts{RelayInterval: 1}.WithDefaults(time.Minute))
 	relay, err := outbox.NewRelay(engine.WrapOpaque[dedupe.Client](eager), key.Operation)
 	wantErr(t, err, nil)
@@ -219,7 +219,7 @@ func TestRelayFollowsASwitchoverToTheStandby(t *testing.T) {
 		t.Error("got no error while no server can write")
 	}
 	pair.Promote()
-	producer := process(t, testpool.Connect(t, pair.MultiHostURL), dedupe.AtLeastOnce(), cfg)
+	producer := process(t, pooltest.Connect(t, pair.MultiHostURL), dedupe.AtLeastOnce(), cfg)
 	wantErr(t, pgx.BeginFunc(t.Context(), producer.pool, func(tx pgx.Tx) error {
 		return postgres.SendTx(t.Context(), producer.client, tx, key, store.OutboxMessage{To: "entries", Key: "e-1"})
 	}), nil)

@@ -27,7 +27,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/store/postgres/internal/testpool"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
 // A bank is a store and the application's table of entries, in a schema of their own.
@@ -45,7 +45,7 @@ var transactional = dedupe.Config{Transactional: true, MaxAttempts: 100}
 
 func newBank(t *testing.T, edits ...func(*pgxpool.Config)) bank {
 	t.Helper()
-	return bankOn(t, testpool.Connect(t, pgtest.NewSchemaURL(t), edits...))
+	return bankOn(t, pooltest.Connect(t, pgtest.NewSchemaURL(t), edits...))
 }
 
 func bankOn(t *testing.T, pool *pgxpool.Pool) bank {

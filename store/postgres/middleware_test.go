@@ -17,12 +17,12 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/idemhttptest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/store/postgres/internal/testpool"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
 func database(t *testing.T) *pgxpool.Pool {
 	t.Helper()
-	pool := testpool.Pool(t)
+	pool := pooltest.Pool(t)
 	if _, err := postgres.Migrate(t.Context(), pool); err != nil {
 		t.Fatal(err)
 	}

@@ -18,12 +18,12 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/store/postgres/internal/testpool"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
@@ -58,30 +58,30 @@ func (b bank) try(t *testing.T, patience time.Duration, h handler) error {
 }
 
 func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		interrupt, settings string
 		pooler              bool
 	}{
 		"the store's timeout":  {interrupt: "SELECT"},
-		"cancel":               {interrupt: testpool.CancelSyncWaitsSQL},
-		"cancel and PgBouncer": {interrupt: testpool.CancelSyncWaitsSQL, pooler: true},
-		"cancel in silence":    {interrupt: testpool.CancelSyncWaitsSQL, settings: "&client_min_messages=error"},
-		"local commits":        {interrupt: testpool.CancelSyncWaitsSQL, settings: "&synchronous_commit=local"},
-		"terminate":            {interrupt: testpool.TerminateSyncWaitsSQL},
+		"cancel":               {interrupt: pooltest.CancelSyncWaitsSQL},
+		"cancel and PgBouncer": {interrupt: pooltest.CancelSyncWaitsSQL, pooler: true},
+		"cancel in silence":    {interrupt: pooltest.CancelSyncWaitsSQL, settings: "&client_min_messages=error"},
+		"local commits":        {interrupt: pooltest.CancelSyncWaitsSQL, settings: "&synchronous_commit=local"},
+		"terminate":            {interrupt: pooltest.TerminateSyncWaitsSQL},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			pair, provider := testpool.NewReplicaPair(t), payer{}
+			pair, provider := pooltest.NewReplicaPair(t), payer{}
 			at := func(address string) bank {
-				return process(t, testpool.Connect(t, address), dedupe.AtMostOnce(), dedupe.Config{})
+				return process(t, pooltest.Connect(t, address), dedupe.AtMostOnce(), dedupe.Config{})
 			}
 			address := pair.PrimaryURL + c.settings
 			if c.pooler {
 				address = pgtest.StartPgBouncer(t, address)
 			}
-			bankOn(t, testpool.Connect(t, pair.PrimaryURL))
+			bankOn(t, pooltest.Connect(t, pair.PrimaryURL))
 			pair.DisconnectStandby()
 			pair.ExecRepeatedly(c.interrupt)
 			if at(address).try(t, 15*time.Second, provider.pay) == nil {
@@ -99,14 +99,14 @@ func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
 }
 
 func TestBeginWaitsForTheStandby(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
-	pair := testpool.NewReplicaPair(t)
-	b := process(t, bankOn(t, testpool.Connect(t, pair.PrimaryURL)).pool, dedupe.AtMostOnce(), dedupe.Config{})
+	pair := pooltest.NewReplicaPair(t)
+	b := process(t, bankOn(t, pooltest.Connect(t, pair.PrimaryURL)).pool, dedupe.AtMostOnce(), dedupe.Config{})
 	var provider payer
 	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 		pair.DisconnectStandby()
-		stop := pair.ExecRepeatedly(testpool.CancelSyncWaitsSQL)
+		stop := pair.ExecRepeatedly(pooltest.CancelSyncWaitsSQL)
 		short, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
 		if _, err := provider.payInStep(short, op); err == nil || provider.payments > 0 {
@@ -120,14 +120,14 @@ func TestBeginWaitsForTheStandby(t *testing.T) {
 }
 
 func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	onBothDrivers(t, func(t *testing.T, book booker) {
 		t.Parallel()
-		pair := testpool.NewReplicaPair(t)
-		first := bankOn(t, testpool.Connect(t, pair.PrimaryURL))
+		pair := pooltest.NewReplicaPair(t)
+		first := bankOn(t, pooltest.Connect(t, pair.PrimaryURL))
 		b := process(t, first.pool, dedupe.AtLeastOnce(), transactional)
-		stop := pair.ExecRepeatedly(testpool.CancelSyncWaitsSQL)
+		stop := pair.ExecRepeatedly(pooltest.CancelSyncWaitsSQL)
 		ctx, leave := context.WithCancel(t.Context())
 		defer leave()
 		result := make(chan error, 1)
@@ -150,28 +150,28 @@ func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
 		_, err := first.do(t, key, book(first, succeed))
 		wantErr(t, err, nil)
 		pair.Promote()
-		bank{pool: testpool.Connect(t, pair.StandbyURL)}.wantEntries(t, 1)
+		bank{pool: pooltest.Connect(t, pair.StandbyURL)}.wantEntries(t, 1)
 	})
 }
 
 // After a restart, the primary shows the commits that were still waiting.
 func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
-	pair, sent, message := testpool.NewReplicaPair(t), 0, store.OutboxMessage{To: "entries", Key: "e-1"}
-	b := process(t, bankOn(t, testpool.Connect(t, pair.PrimaryURL)).pool, dedupe.AtLeastOnce(), dedupe.Config{
+	pair, sent, message := pooltest.NewReplicaPair(t), 0, store.OutboxMessage{To: "entries", Key: "e-1"}
+	b := process(t, bankOn(t, pooltest.Connect(t, pair.PrimaryURL)).pool, dedupe.AtLeastOnce(), dedupe.Config{
 		Sender: outbox.SendFunc(func(context.Context, store.OutboxBatch) error { sent++; return nil }),
 	})
 	send := func(tx pgx.Tx) error { return postgres.SendTx(t.Context(), b.client, tx, key, message) }
 	pair.DisconnectStandby()
-	stop := pair.ExecRepeatedly(testpool.CrashServerSQL)
+	stop := pair.ExecRepeatedly(pooltest.CrashServerSQL)
 	_ = pgx.BeginFunc(t.Context(), b.pool, send)
 	stop()
 	for b.pool.Ping(t.Context()) != nil {
 		backoff.Sleep(t.Context(), 50*time.Millisecond)
 	}
 	b.pool.Reset()
-	stop = pair.ExecRepeatedly(testpool.CancelSyncWaitsSQL)
+	stop = pair.ExecRepeatedly(pooltest.CancelSyncWaitsSQL)
 	eager := dedupetest.EngineOf(b.client).WithTimeouts(engine.Timeouts{RelayInterval: 1}.WithDefaults(time.Minute))
 	relay, err := outbox.NewRelay(engine.WrapOpaque[dedupe.Client](eager), key.Operation)
 	wantErr(t, err, nil)
@@ -205,15 +205,15 @@ func (c afterClaim) TraceQueryEnd(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQ
 type isClaim struct{}
 
 func TestPromotedStandbyDoesNotConfirmTheOldPrimarysWrite(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
-	pair := testpool.NewReplicaPair(t)
-	bankOn(t, testpool.Connect(t, pair.PrimaryURL))
+	pair := pooltest.NewReplicaPair(t)
+	bankOn(t, pooltest.Connect(t, pair.PrimaryURL))
 	pair.DisconnectStandby()
-	pair.ExecRepeatedly(testpool.CancelSyncWaitsSQL)
+	pair.ExecRepeatedly(pooltest.CancelSyncWaitsSQL)
 	var pool *pgxpool.Pool
-	standby, promoted := testpool.Connect(t, pair.StandbyURL), false
-	pool = testpool.Connect(t, pair.PrimaryURL, func(cfg *pgxpool.Config) {
+	standby, promoted := pooltest.Connect(t, pair.StandbyURL), false
+	pool = pooltest.Connect(t, pair.PrimaryURL, func(cfg *pgxpool.Config) {
 		cfg.ConnConfig.Tracer = afterClaim(sync.OnceFunc(func() { pair.Promote(); promoted = true; pool.Reset() }))
 		cfg.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
 			if promoted {
@@ -233,14 +233,14 @@ func TestPromotedStandbyDoesNotConfirmTheOldPrimarysWrite(t *testing.T) {
 }
 
 func TestStoreKeepsTheContractWithAStandby(t *testing.T) {
-	testenv.SkipIfShort(t)
-	pair := testpool.NewReplicaPair(t)
-	b := bankOn(t, testpool.Connect(t, pair.PrimaryURL))
+	basetest.SkipIfShort(t)
+	pair := pooltest.NewReplicaPair(t)
+	b := bankOn(t, pooltest.Connect(t, pair.PrimaryURL))
 	storetest.Run(t, storetest.Harness{Open: func() (store.Store, error) { return b.store, nil }})
 
 	b.put(t, store.Record{Key: key, State: store.StateCompleted})
 	for _, address := range []string{pair.PrimaryURL, pair.StandbyURL} {
-		reader := testpool.Connect(t, address+"&role=pg_read_all_data&default_transaction_read_only=on")
+		reader := pooltest.Connect(t, address+"&role=pg_read_all_data&default_transaction_read_only=on")
 		_, err := postgres.New(reader).Load(t.Context(), key)
 		wantErr(t, err, nil)
 	}
@@ -248,7 +248,7 @@ func TestStoreKeepsTheContractWithAStandby(t *testing.T) {
 
 // An outage is a bank whose standby a test cuts off. The pool in observer stays free for looking at the primary.
 type outage struct {
-	*testpool.ReplicaPair
+	*pooltest.ReplicaPair
 	bank
 
 	observer bank
@@ -256,9 +256,9 @@ type outage struct {
 
 func newOutage(t *testing.T, recovery dedupe.Recovery, cfg dedupe.Config) outage {
 	t.Helper()
-	pair := testpool.NewReplicaPair(t)
-	o := outage{ReplicaPair: pair, observer: bankOn(t, testpool.Connect(t, pair.PrimaryURL))}
-	o.bank = process(t, testpool.Connect(t, pair.PrimaryURL), recovery, cfg)
+	pair := pooltest.NewReplicaPair(t)
+	o := outage{ReplicaPair: pair, observer: bankOn(t, pooltest.Connect(t, pair.PrimaryURL))}
+	o.bank = process(t, pooltest.Connect(t, pair.PrimaryURL), recovery, cfg)
 	return o
 }
 
@@ -285,7 +285,7 @@ func (o outage) endAfterOutcome(t *testing.T, run func()) {
 }
 
 func TestResultIsKeptAfterARenewalThatTheStandbyMissed(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	cfg := dedupetest.WithEngineTimeouts(dedupe.Config{}, engine.Timeouts{RenewInterval: time.Second})
 	o, provider := newOutage(t, dedupe.AtMostOnce(), cfg), payer{}
@@ -307,13 +307,13 @@ func TestResultIsKeptAfterARenewalThatTheStandbyMissed(t *testing.T) {
 }
 
 func TestStepRunsAgainAfterABeginThatTheStandbyMissed(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	o, provider := newOutage(t, dedupetest.RecoveryWithoutLookups(), dedupe.Config{}), payer{}
 	o.endAfterOutcome(t, func() {
 		_, _ = o.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 			o.DisconnectStandby()
-			defer o.ExecRepeatedly(testpool.CancelSyncWaitsSQL)()
+			defer o.ExecRepeatedly(pooltest.CancelSyncWaitsSQL)()
 			return provider.payInStep(ctx, op)
 		})
 	})
@@ -323,7 +323,7 @@ func TestStepRunsAgainAfterABeginThatTheStandbyMissed(t *testing.T) {
 }
 
 func TestClaimIsGivenUpWhileManyCallsWaitForTheStandby(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	o, provider := newOutage(t, dedupe.AtMostOnce(), dedupe.Config{}), payer{}
 	o.DisconnectStandby()

@@ -18,18 +18,18 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/store/postgres/internal/testpool"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
 func TestMigrationsAgreeWithTheCheck(t *testing.T) {
 	t.Parallel()
-	testpool.MigrationSuite{
+	pooltest.MigrationSuite{
 		Table: "claimonce_records", Files: postgres.Migrations(), Migrate: postgres.Migrate,
 		Check: func(ctx context.Context, pool *pgxpool.Pool) error { return postgres.New(pool).Check(ctx) },
 	}.Run(t)
@@ -38,7 +38,7 @@ func TestMigrationsAgreeWithTheCheck(t *testing.T) {
 func TestStoreClosesOnlyItsOwnPool(t *testing.T) {
 	t.Parallel()
 	url := pgtest.NewSchemaURL(t)
-	own, shared := postgres.Database(url), bankOn(t, testpool.Connect(t, url)).store
+	own, shared := postgres.Database(url), bankOn(t, pooltest.Connect(t, url)).store
 	wantErr(t, own.Check(t.Context()), nil)
 	own.Close()
 	shared.Close()
@@ -57,7 +57,7 @@ func TestCheckSaysWhatToFix(t *testing.T) {
 		`SET default_transaction_read_only = on`:     "connect to the primary",
 		`SET ROLE pg_read_all_data`:                  "grant SELECT, INSERT and UPDATE",
 	} {
-		mistaken := testpool.Connect(t, newBank(t).pool.Config().ConnString(), func(cfg *pgxpool.Config) {
+		mistaken := pooltest.Connect(t, newBank(t).pool.Config().ConnString(), func(cfg *pgxpool.Config) {
 			cfg.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error { return errOf(conn.Exec(ctx, mistake)) }
 		})
 		err := postgres.New(mistaken).Check(t.Context())
@@ -117,7 +117,7 @@ func TestStoreKeepsTheContract(t *testing.T) {
 }
 
 func TestStoreKeepsTheContractWhenCommitsAreLost(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	p := &proxy{marker: aRecord, faults: []fault{3: loseResponse, 10: loseRequest}}
 	b := newBank(t, p.install)
 	storetest.Run(t, storetest.Harness{
@@ -148,7 +148,7 @@ func (r repeating) CompareAndSwap(
 
 // If one of its processes is killed, PostgreSQL ends all others and recovers from its log. So the test runs alone.
 func TestEachEntryIsBookedOnceWhenTheServerCrashes(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onBothDrivers(t, func(t *testing.T, book booker) {
 		b := newBank(t)
 		// Three COMMITs kill their own process. A folder remembers each, because the database will not.
@@ -164,13 +164,13 @@ func TestEachEntryIsBookedOnceWhenTheServerCrashes(t *testing.T) {
 }
 
 func TestStoreKeepsTheContractBehindPgBouncer(t *testing.T) {
-	testenv.SkipIfShort(t)
-	b := bankOn(t, testpool.Connect(t, pgtest.PgBouncerURL(t)))
+	basetest.SkipIfShort(t)
+	b := bankOn(t, pooltest.Connect(t, pgtest.PgBouncerURL(t)))
 	storetest.Run(t, storetest.Harness{Open: func() (store.Store, error) { return b.store, nil }})
 }
 
 func TestLostCommitsBehindPgBouncer(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	booksOnceWhenCommitsAreLost(t, pgtest.PgBouncerURL)
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/claimonce/claimonce/dedupe/results"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/s3blob"
 	"github.com/claimonce/claimonce/store/storetest"
@@ -259,7 +259,7 @@ func TestBucket(t *testing.T) {
 	b := &bucketDouble{objects: map[string][]byte{}}
 	server := httptest.NewServer(b)
 	defer server.Close()
-	testenv.SetIsolatedAWSEnv(t, map[string]string{
+	basetest.SetIsolatedAWSEnv(t, map[string]string{
 		"AWS_ENDPOINT_URL_S3": server.URL, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 	})
 	s := s3blob.Bucket("results", s3blob.Config{})
@@ -304,7 +304,7 @@ func TestBucketSaysWhatIsMissing(t *testing.T) {
 		"no server": {env: local, says: "results"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.SetIsolatedAWSEnv(t, c.env)
+			basetest.SetIsolatedAWSEnv(t, c.env)
 			if c.fault != nil {
 				b := &bucketDouble{faults: []func(http.ResponseWriter, func()){c.fault}}
 				server := httptest.NewServer(b)

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/results"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
@@ -210,7 +210,7 @@ func onlyOne() blobMutant {
 }
 
 func TestEachBlobMutantFailsTheRuleThatItBreaks(t *testing.T) {
-	testenv.SkipUnlessLong(t)
+	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	all := blobMutants()
 	for _, rule := range storetest.BlobRules() {

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 	"github.com/claimonce/claimonce/store/storetest"
@@ -69,7 +69,7 @@ func all() map[string]breakage {
 }
 
 func TestEachMutantFailsTheRuleThatItBreaks(t *testing.T) {
-	testenv.SkipUnlessLong(t)
+	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	for name, b := range all() {
 		t.Run(name, func(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 	"github.com/claimonce/claimonce/store/storetest"
@@ -98,7 +98,7 @@ func TestKnownFailuresAreExcusedAndNothingElse(t *testing.T) {
 func TestCheckFindsNothingWrongWithMemory(t *testing.T) {
 	t.Parallel()
 	harness := storetest.Harness{Open: shared(memstore.New())}
-	for harness.Seed = range testenv.Seeds(t, 2) {
+	for harness.Seed = range basetest.Seeds(t, 2) {
 		if err := storetest.CheckAll(t.Context(), harness); err != nil {
 			t.Error(err)
 		}

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 	"github.com/claimonce/claimonce/store/storetest"
@@ -98,7 +98,7 @@ func TestCheckEndsWithItsContext(t *testing.T) {
 func TestLostResponsesAreNoFault(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		for seed := range testenv.Seeds(t, 5) {
+		for seed := range basetest.Seeds(t, 5) {
 			harness := storetest.Harness{Open: shared(&lossy{Store: memstore.New()}), Seed: seed}
 			if err := ruleNamed(t, "linearizable").Check(t.Context(), harness); err != nil {
 				t.Error(err)
@@ -127,7 +127,7 @@ func TestReadsAfterConflicts(t *testing.T) {
 			}
 			return shared(m)
 		}
-		for seed := range testenv.Seeds(t, 5) {
+		for seed := range basetest.Seeds(t, 5) {
 			harness := storetest.Harness{Open: late(), ReadsAfterConflict: true, Seed: seed}
 			if err := ruleNamed(t, "linearizable").Check(t.Context(), harness); err != nil {
 				t.Error(err)
@@ -207,7 +207,7 @@ func TestRepeatsOfCallsThatLandedAreNoFault(t *testing.T) {
 			}
 			return m.Store.CompareAndSwap(ctx, key, expect, next)
 		}
-		for seed := range testenv.Seeds(t, 20) {
+		for seed := range basetest.Seeds(t, 20) {
 			harness := storetest.Harness{Open: shared(m), RetriesCalls: true, Seed: seed}
 			if err := ruleNamed(t, "linearizable").Check(t.Context(), harness); err != nil {
 				t.Error(err)

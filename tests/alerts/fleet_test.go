@@ -10,7 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 // splitTopic gives a second worker a partition of its own.
@@ -81,7 +81,7 @@ func onlyPages(rec recording, labels ...string) object {
 func needPromtool(t *testing.T) {
 	t.Helper()
 	if *promtool == "" {
-		testenv.SkipToJob(t, "ecosystem/deploy", "this needs the flag -promtool")
+		basetest.SkipToJob(t, "ecosystem/deploy", "this needs the flag -promtool")
 	}
 }
 

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 )
 
 const configurationPage = "../../docs/configuration.md"
@@ -138,7 +138,7 @@ func commentToMarkdown(comment string) string {
 }
 
 func TestConfigurationPageListsEveryEnvironmentVariable(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	getenv := regexp.MustCompile(`(?i)(?:getenv|lookupenv)\("(\w+)"\)`)
 	comment := regexp.MustCompile(`(?m)^\s*//.*`)

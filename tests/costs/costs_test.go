@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -30,7 +30,7 @@ var rewrite = flag.Bool("rewrite", false, "rewrite the table of docs/costs.md")
 
 // Every number of the table is what the path costs, in requests and in units of capacity as DynamoDB bills them.
 func TestCostsOfPaths(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, p := range all() {
 		t.Run(p.name, func(t *testing.T) {

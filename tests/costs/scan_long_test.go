@@ -18,8 +18,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/largetable"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -32,8 +32,8 @@ const (
 
 // This benchmark is a test, because only a test can have fake time. It uses the real store and the default settings.
 func TestScanKeepsUpWithALargeTable(t *testing.T) {
-	if testenv.Race {
-		testenv.SkipToJob(t, "release/bench", "too slow under the race detector")
+	if basetest.Race {
+		basetest.SkipToJob(t, "release/bench", "too slow under the race detector")
 	}
 	for name, scan := range map[string]func(*testing.T, *dynamo.Store) reconcile.Backlog{
 		"container": scanInContainer, "Lambda": scanOnLambda,

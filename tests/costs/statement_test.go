@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/store"
 )
@@ -145,7 +145,7 @@ func BenchmarkCompareAMillion(b *testing.B) {
 }
 
 func TestAComparisonCostsWhatTheGuideSays(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/reconciliation.md")
 	if err != nil {

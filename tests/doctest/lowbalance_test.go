@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/provider"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 func classifyLowBalance(r provider.Response) provider.Classification {
@@ -24,7 +24,7 @@ func classifyLowBalance(r provider.Response) provider.Classification {
 }
 
 func TestPaymentOutlastsAWeekendWithoutFundsAtABankThatReplaysDeclines(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	decline := provider.Response{Status: http.StatusPaymentRequired, Body: []byte(`{"code":"BALANCE_TOO_LOW"}`)}
 	for _, recovery := range []dedupe.Recovery{dedupe.AtMostOnce(), dedupe.SameKey(24 * time.Hour)} {

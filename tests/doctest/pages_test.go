@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 func TestMain(m *testing.M) {
@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 // A block must be whole lines of a Go file, apart from their indentation. So a comment cannot stand in for code.
 // If no example has the lines, put them into a function in this package.
 func TestEachGoBlockIsCompiled(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	code := readCode(t, find(t, ".go")...)
 	fenced, blocks := regexp.MustCompile("(?s)```go(\n.*?)```"), 0
@@ -191,6 +191,6 @@ func TestEveryReportHasItsTest(t *testing.T) {
 		}
 		carry += min(len(ids), 1)
 	}
-	testenv.AddSummaryLine(t, "reports: %d of what went wrong elsewhere, %d tests that carry their ids", len(listed),
+	basetest.AddSummaryLine(t, "reports: %d of what went wrong elsewhere, %d tests that carry their ids", len(listed),
 		carry)
 }

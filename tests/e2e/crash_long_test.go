@@ -14,8 +14,8 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
@@ -199,7 +199,7 @@ func (m *mortal) kill() {
 // Workers die at random, with claims and deletes in flight. Each group's effects stay in order. Under AtLeastOnce,
 // an effect may repeat only if its worker died before recording it, and only before the group's next effect.
 func TestFIFORandomCrashes(t *testing.T) {
-	for seed := range testenv.Seeds(t, 2) {
+	for seed := range basetest.Seeds(t, 2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, h *harness) {
 				o := &ordered{

@@ -15,8 +15,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/localstack/awstest"
@@ -61,7 +61,7 @@ func listed(t *testing.T, client *dedupe.Client) (keys []dedupe.Key) {
 // choice. Where it may not, its message is put aside with the reason, its record is listed, and after a redrive the
 // response of the bank is its outcome.
 func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for _, mode := range []store.RecoveryMode{store.Rerun, store.RerunUnlessStarted, store.NoRerun} {
 		t.Run(mode.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
@@ -164,7 +164,7 @@ func TestLIF01_KilledWorker(t *testing.T) {
 
 // A run that lasted for long keeps its message away no longer than a short one, once its worker is gone.
 func TestKilledWorkerAfterALongRun(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for name, c := range map[string]struct {
 		visibility    string
 		lease, within time.Duration
@@ -286,7 +286,7 @@ func TestLIF18_StalledWorkerWakesAfterATakeover(t *testing.T) {
 
 // Three workers suffer every kind of fault on the real adapter and store. Each key still takes effect once.
 func TestCloudRandomFaults(t *testing.T) {
-	for seed := range testenv.Seeds(t, testenv.SeedCount(1, 4)) {
+	for seed := range basetest.Seeds(t, basetest.SeedCount(1, 4)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				const keys = 30

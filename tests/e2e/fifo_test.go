@@ -21,8 +21,8 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
@@ -123,7 +123,7 @@ func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 // SQS-11: a job of seven minutes whose key is sent again after six, when the queue no longer recognizes even the same
 // deduplication id. Two workers; the key alone keeps the second from running.
 func TestSQS11_FIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for name, second := range map[string]struct{ group, id string }{
 		"same group, same id":   {"a", "id"},
 		"same group, other id":  {"a", "other"},
@@ -373,8 +373,8 @@ func (o *ordered) handle(ctx context.Context, op *dedupe.Operation, _ order) (st
 // Groups, faults of every call, handlers that fail, and deployments, on the real adapter and store: the effects of each
 // group are in the order of its messages, each once, and only what can never succeed is a dead letter.
 func TestFIFORandomFaults(t *testing.T) {
-	testenv.SkipIfShort(t)
-	for seed := range testenv.Seeds(t, testenv.SeedCount(1, 3)) {
+	basetest.SkipIfShort(t)
+	for seed := range basetest.Seeds(t, basetest.SeedCount(1, 3)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, h *harness) { fifoRandomFaults(t, h, seed) })
 		})

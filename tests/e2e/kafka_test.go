@@ -23,8 +23,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -264,7 +264,7 @@ func (k *topic) produce(kafkaKey string, ids ...string) {
 // So only a worker of the same reconcile group may ask the bank.
 // Another list of topics is the same source. Another first topic is not, even in the same group: it may pay elsewhere.
 func TestChangedListOfTopicsOrphansNoRecord(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for name, c := range map[string]struct {
 		before, after []string
 		resolved      bool

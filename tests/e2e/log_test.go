@@ -13,8 +13,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
@@ -74,7 +74,7 @@ func TestUSR23_SourceInheritsTheLoggerUnlessItHasOne(t *testing.T) {
 // OPS-08 over the real queue and table: whatever fails of them, nothing that is written for operators, nor a dead
 // letter's own attributes, quotes a key or a payload.
 func TestOPS08_NothingSecretLeaksOutOfTheCloud(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	inCloud(t, func(t *testing.T, h *harness) {
 		var out page
 		logger := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug}))

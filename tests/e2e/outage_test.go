@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
 
 func TestOutageKeepsFIFOGroupsInOrder(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	inCloud(t, func(t *testing.T, h *harness) {
 		o := h.StartProviderOutage(time.Hour)
 		h.cloud.useFIFO("300", 1) // One nack would make a dead letter.
@@ -34,7 +34,7 @@ func TestOutageKeepsFIFOGroupsInOrder(t *testing.T) {
 }
 
 func TestOutageOnKafkaSurvivesARebalance(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onTopic(t, func(t *testing.T, h *harness, k *topic) {
 		o := h.StartProviderOutage(20 * time.Minute)
 		k.fill("k", 50)
@@ -92,7 +92,7 @@ func TestMessageDoesNotBounceBetweenLastPolls(t *testing.T) {
 
 // Each process passes its parked messages on to the next one that stops.
 func TestRollingRestartInAnOutageMakesNoDeadLetter(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for maxReceives, restarts := range map[int]int{2: 1, 5: 8} {
 		inCloud(t, func(_ *testing.T, h *harness) {
 			h.cloud.maxReceives(maxReceives)
@@ -111,7 +111,7 @@ func TestRollingRestartInAnOutageMakesNoDeadLetter(t *testing.T) {
 // neither hide that message for long after a short outage, nor use up its attempts in three hours.
 // Crashes have raised its count.
 func TestMessageThatIsUnavailableAloneReturnsInTime(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for outage, grace := range map[time.Duration]time.Duration{
 		3 * time.Minute: 2 * time.Minute, 3 * time.Hour: 70 * time.Minute,
 	} {

@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
@@ -150,7 +150,7 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 
 // For each kind of dead letter, the preview matches what a redrive really does.
 func TestRedriveForeseesWhatHappens(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Recovery, h.Config.Dedupe.MaxAttempts, h.Config.PendingTimeout = dedupetest.RecoveryWithoutLookups(),
 			2, time.Minute

@@ -13,8 +13,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
@@ -55,7 +55,7 @@ func TestDDB15_NumbersOfAResultComeBackAsTheyWere(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				want := fmt.Sprintf(numbers,
-					strings.Repeat("x", pad/2)+fmt.Sprintf("%x", testenv.IncompressibleBytes(pad)))
+					strings.Repeat("x", pad/2)+fmt.Sprintf("%x", basetest.IncompressibleBytes(pad)))
 				h.returns("k", []byte(want))
 				another := h.NewConsumer().Dedupe()
 				rec, err := another.Load(t.Context(), keyOf("k"))
@@ -85,7 +85,7 @@ func TestDDB12_ResultThatNoItemHolds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				h.Config.Dedupe.MaxResultBytes = c.limit
-				id, body := strings.Repeat("k", 255), testenv.IncompressibleBytes(c.size)
+				id, body := strings.Repeat("k", 255), basetest.IncompressibleBytes(c.size)
 				h.returns(id, body)
 				rec := h.cloud.wantState(keyOf(id), store.StateCompleted)
 				got, err := h.NewConsumer().Dedupe().Result(t.Context(), rec)

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
 	"github.com/claimonce/claimonce/store"
@@ -53,7 +53,7 @@ func TestOnlyMissingOrRejectedCredentialsEndAStart(t *testing.T) {
 		"a machine outside AWS":     {instance, 0, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.SetIsolatedAWSEnv(t, map[string]string{
+			basetest.SetIsolatedAWSEnv(t, map[string]string{
 				"AWS_REGION": "eu-west-1", "AWS_EC2_METADATA_DISABLED": "false", c.service: issuer(t, c.status),
 			})
 			for part, check := range map[string]func(context.Context) error{

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
@@ -143,7 +143,7 @@ func TestWorkerReportsEachProblemOfQueueAndTableOnce(t *testing.T) {
 // pointSDKAt replaces the machine's AWS settings.
 func pointSDKAt(t *testing.T, endpoint, secret string) {
 	t.Helper()
-	testenv.SetIsolatedAWSEnv(t, map[string]string{
+	basetest.SetIsolatedAWSEnv(t, map[string]string{
 		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": secret, "AWS_SECRET_ACCESS_KEY": secret,
 	})
 }

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
@@ -178,7 +178,7 @@ func TestLIF10_PollThatReturnsAfterTheStop(t *testing.T) {
 // LIF-12: twenty handlers that a shutdown cancels are no failures, with one attempt allowed, in each mode in which
 // nothing says that there was an effect: the next worker runs and completes all of them.
 func TestLIF12_ShutdownIsNoFailureInTheCloud(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for _, mode := range []store.RecoveryMode{store.Rerun, store.RerunUnlessStarted} {
 		for name, result := range map[string]func(context.Context) error{
 			"its context's error": func(ctx context.Context) error { return ctx.Err() },

@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -157,7 +157,7 @@ func TestDDB05_ForeignExpiryHoldsUpItsOwnKeyOnly(t *testing.T) {
 // DDB-19: each operation has a partition key of its own; three of ten claims are throttled beyond the SDK's own
 // repeats.
 func TestDDB19_ThrottledTable(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	inCloud(t, func(t *testing.T, h *harness) {
 		const messages = 300
 		n := 0

@@ -14,7 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
@@ -65,7 +65,7 @@ func throughput(t *testing.T, workers int, handlerTime, deleteTime time.Duration
 }
 
 func TestUSR28_ThroughputGrowsWithWorkers(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	oneAtATime := 10 / receiveTime.Seconds() // at best
 	rate := func(workers int) float64 { return throughput(t, workers, time.Millisecond, 0) }
 	few, some, many := rate(16), rate(64), rate(256)
@@ -76,7 +76,7 @@ func TestUSR28_ThroughputGrowsWithWorkers(t *testing.T) {
 }
 
 func TestHandlersDoNotWaitForTheBroker(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	const workers, handlerTime = 64, 20 * time.Millisecond
 	best := workers / handlerTime.Seconds()
 	if got := throughput(t, workers, handlerTime, receiveTime); got < 0.6*best {
@@ -172,7 +172,7 @@ func (c *cloud) sendAtOnce(prefix string, n int) {
 
 // The first process is new, or has been idle since its quick jobs.
 func TestLongJobsReachIdleProcesses(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for _, quick := range []int{0, 50} {
 		inCloud(t, func(t *testing.T, h *harness) {
 			h.cloud.maxReceives(1)
@@ -196,7 +196,7 @@ func TestLongJobsReachIdleProcesses(t *testing.T) {
 
 // The handlers turn slow while the worker has prefetched messages, and more polls are under way.
 func TestPrefetchedMessagesGoBackOnlyIfTheyCanSpareAReceive(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for maxReceives, goBack := range map[int]bool{1: false, 3: false, 4: true} {
 		inCloud(t, func(t *testing.T, h *harness) {
 			h.cloud.maxReceives(maxReceives)

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
@@ -122,7 +122,7 @@ func (b *both) toQueue(body string, keys ...string) {
 // An operation that is asked for over SQS and over Kafka takes effect once, whichever comes first; the other is
 // replayed from the record.
 func TestOneOperationOverTwoTransportsRunsOnce(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	onBoth(t, func(t *testing.T, b *both) {
 		const each = 100
 		var sqsFirst, kafkaFirst, atOnce []string

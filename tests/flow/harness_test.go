@@ -31,7 +31,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
@@ -111,7 +111,7 @@ func inCase(t *testing.T, title string, s harnessConfig, f func(*harness)) {
 func runHarness(t *testing.T, s harnessConfig, f func(*harness)) {
 	t.Helper()
 	if s.heavy {
-		testenv.SkipIfShort(t)
+		basetest.SkipIfShort(t)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())

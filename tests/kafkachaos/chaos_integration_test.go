@@ -27,8 +27,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/subprocess"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -121,7 +121,7 @@ func newChaosTest(t *testing.T, protocol string) *chaosTest {
 		t: t, protocol: protocol, name: "chaos-" + rand.Text(),
 		bank: &bank{runs: map[string][]string{}, paid: map[string]string{}, killed: map[string]bool{}},
 	}
-	s.dice = mathrand.New(mathrand.NewPCG(testenv.FirstSeed(t), 1))
+	s.dice = mathrand.New(mathrand.NewPCG(basetest.FirstSeed(t), 1))
 	cloud, err := awstest.New().Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -20,8 +20,8 @@ import (
 
 // A test sends this many messages, of which at least this many are malformed.
 var (
-	messages  = testenv.UsualOrExhaustive(300, 17_000)
-	malformed = testenv.UsualOrExhaustive(150, 10_000)
+	messages  = basetest.UsualOrExhaustive(300, 17_000)
+	malformed = basetest.UsualOrExhaustive(150, 10_000)
 )
 
 func TestMain(m *testing.M) {
@@ -141,7 +141,7 @@ func (j *judge) work(t *testing.T, transport string, source queue.Source, store 
 	}
 	j.verdict(t)
 	bounded(t, len(j.shots), sent, int(allocated()-before), int(j.max)-int(atFirst))
-	testenv.AddSummaryLine(t,
+	basetest.AddSummaryLine(t,
 		"bad input over %s: %d messages of %d kinds, %d of them malformed; "+
 			"%d dead-lettered with the right reason, %d operations took effect once each; at most %d MiB more in use",
 		transport, len(j.shots), j.kinds(), j.malformed(), j.dead, len(j.effects), (int(j.max)-int(atFirst))>>20)

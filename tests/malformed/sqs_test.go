@@ -14,7 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -114,7 +114,7 @@ func (c *cloud) send(t *testing.T, s *shot) (id string) {
 }
 
 func TestMalformedMessagesOverSQS(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	overSQS(t, "SQS", 1, sqs.Config{}, ownOfSQS(), func(s *shot) *shot { return s })
 }
 
@@ -206,7 +206,7 @@ func enveloped(s *shot) *shot {
 }
 
 func TestMalformedMessagesInEnvelopes(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	const part = 3 // the adapter is the same
 	overSQS(t, "SQS in SNS envelopes", part, sqs.Config{Envelope: sqs.SNS}, ownOfSNS(), enveloped)
 }

@@ -3,21 +3,21 @@ package modelcheck_test
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 
-var engineFaults = testenv.UsualOrExhaustive(2, 3) // at a time
+var engineFaults = basetest.UsualOrExhaustive(2, 3) // at a time
 
 // bounds returns the scenarios in which a row is searched.
 func bounds(r row) []modelcheck.Scenario {
-	if testenv.Exhaustive {
+	if basetest.Exhaustive {
 		return largeScenarios(r)
 	}
 	w := small(r.mode, r.providerKind)
 	// The race detector makes a search twenty times slower, and has nothing to find in one goroutine.
-	if r.breaks == 0 && (testenv.Race || testing.Short()) {
+	if r.breaks == 0 && (basetest.Race || testing.Short()) {
 		w.LostCalls = 0
 	}
 	return append(r.smallPayout(), r.scenario(w))

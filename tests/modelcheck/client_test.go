@@ -18,8 +18,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
@@ -32,7 +32,7 @@ var key = store.Key{Tenant: "t", Operation: "refund", ID: "k"}
 // TestClientUnderEveryFault drives the real client, not a model of it: one operation, and fault at any of its calls,
 // in every combination. However it goes, the operation takes effect once, and its record says so in the end.
 func TestClientUnderEveryFault(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, r := range []struct {
 		name string
@@ -58,7 +58,7 @@ func TestClientUnderEveryFault(t *testing.T) {
 				}
 				return !t.Failed()
 			})
-			testenv.AddSummaryTable(t,
+			basetest.AddSummaryTable(t,
 				fmt.Sprintf("%11d  lives of %s with the real client, %s: once each\n", runs, s, r.name))
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
@@ -22,7 +22,7 @@ func TestGuarantees(t *testing.T) {
 		for _, n := range states {
 			total += n
 		}
-		testenv.AddSummaryTable(t, fmt.Sprintf("%s\n%11d  states in all, in %v\n",
+		basetest.AddSummaryTable(t, fmt.Sprintf("%s\n%11d  states in all, in %v\n",
 			strings.Join(lines, "\n"), total, time.Since(began).Round(time.Second)))
 	})
 	for i, r := range rows {
@@ -71,7 +71,7 @@ func TestVoidAfterVoidHolds(t *testing.T) {
 
 // The other searches allow one decision. Here an operator can terminate an operation, and then retry or resolve it.
 func TestEndsHoldAcrossTwoDecisions(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, r := range table() {
 		for _, w := range r.smallPayout() {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
@@ -55,12 +55,12 @@ func (m mutant) scenario() modelcheck.Scenario {
 // TestMutantsAreCaught breaks one rule at a time. With the real Apply, a search that goes two steps further must not
 // find what gives the mutant away.
 func TestMutantsAreCaught(t *testing.T) {
-	testenv.SkipUnlessLong(t)
+	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	all := mutants()
 	t.Cleanup(func() {
 		if !t.Failed() {
-			testenv.AddSummaryTable(t, fmt.Sprintf("%11d  mutants of Step, all caught\n", len(all)))
+			basetest.AddSummaryTable(t, fmt.Sprintf("%11d  mutants of Step, all caught\n", len(all)))
 		}
 	})
 	for _, m := range all {

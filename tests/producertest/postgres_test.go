@@ -16,10 +16,10 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 )
@@ -61,7 +61,7 @@ func TestProducerOnPostgres(t *testing.T) {
 }
 
 func TestProducerBehindPgBouncer(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	producesOnce(t, onPostgres(t, pgtest.PgBouncerURL(t)))
 }

@@ -12,13 +12,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 )
 
 var (
 	oneSeed = flag.Int64("seed", -1, "run this seed only, and print all that happened")
-	seeds   = flag.Uint64("seeds", testenv.UsualOrExhaustive[uint64](20, 2000), "how many chaos runs")
+	seeds   = flag.Uint64("seeds", basetest.UsualOrExhaustive[uint64](20, 2000), "how many chaos runs")
 )
 
 // tooLong is for a chaos run that takes a second at most, on a machine that does much else.
@@ -39,12 +39,12 @@ func TestChaos(t *testing.T) {
 	totals := make([]tally, len(all))
 	chosen := chosenSeeds(t, *seeds)
 	if *oneSeed < 0 {
-		t.Cleanup(func() { testenv.AddSummaryTable(t, "\n"+table(all, totals)) }) // when all of them are done
+		t.Cleanup(func() { basetest.AddSummaryTable(t, "\n"+table(all, totals)) }) // when all of them are done
 	}
 	for i, r := range all {
 		t.Run(r.name, func(t *testing.T) {
 			if r.recovery != lookup || !r.payout { // With -short, only the rows that use most of the code remain.
-				testenv.SkipIfShort(t)
+				basetest.SkipIfShort(t)
 			}
 			t.Parallel()
 			for seed := range chosen {
@@ -58,7 +58,7 @@ func TestChaos(t *testing.T) {
 
 // A FIFO group goes on before its finished messages are deleted. So those may return after later ones have run.
 func TestChaosWithFailingDeletes(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	fifo := slices.DeleteFunc(rows(), func(r row) bool { return r.over != overFIFO })
 	for seed := range chosenSeeds(t, *seeds/6) {
@@ -74,7 +74,7 @@ func chosenSeeds(t *testing.T, n uint64) iter.Seq[uint64] {
 	if *oneSeed >= 0 {
 		return slices.Values([]uint64{uint64(*oneSeed)})
 	}
-	return testenv.Seeds(t, n)
+	return basetest.Seeds(t, n)
 }
 
 func blow(t *testing.T, seed uint64, r row) tally {

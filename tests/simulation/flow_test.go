@@ -7,17 +7,17 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
-var mixes = flag.Uint64("mixes", testenv.UsualOrExhaustive[uint64](4, 200),
+var mixes = flag.Uint64("mixes", basetest.UsualOrExhaustive[uint64](4, 200),
 	"how many mixes of troubled scopes or processes")
 
 // Whatever is unavailable, the promises F1 to F7 and F9 of docs/guarantees.md hold. promises_test.go checks each.
 func TestFlow(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
-	for seed := range testenv.Seeds(t, *mixes) {
+	for seed := range basetest.Seeds(t, *mixes) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			play(t, seed, newPlan(seed))

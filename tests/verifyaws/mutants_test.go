@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 // mutant is a way in which a server could be wrong, and the checks that must see it.
@@ -168,7 +168,7 @@ func invalidParameter(_ int, out object, h http.Header) int {
 
 // TestEveryCheckSeesAServerThatIsWrong: a check that finds nothing on a broken server proves nothing on AWS.
 func TestEveryCheckSeesAServerThatIsWrong(t *testing.T) {
-	testenv.SkipUnlessLong(t)
+	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	byName := map[string]awsFact{}
 	unseen := map[string]bool{}

@@ -6,14 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 // The harness checks the invariants after every event. This test adds two things that take time to show: the limit of
 // partially completed entries holds, and every entry ends once the troubles are over.
 func TestRandomEventsKeepTheInvariants(t *testing.T) {
 	t.Parallel()
-	for seed := range testenv.Seeds(t, 100) {
+	for seed := range basetest.Seeds(t, 100) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			c := chaos{harness: harness{t: t}, rng: rand.New(rand.NewPCG(seed, 0))}

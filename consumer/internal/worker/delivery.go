@@ -143,10 +143,10 @@ func (d *Delivery) StoreContext() context.Context {
 	return d.withContextValues(d.w.storeTimeout.context())
 }
 
-// AfterSuccessContext is for sending the outbox messages of a completed operation. A shutdown does not cancel it, or
+// OutboxSendContext is for sending the outbox messages of a completed operation. A shutdown does not cancel it, or
 // they would have to wait for a redelivery. In a batch, as on Lambda, it ends [Config].GracePeriod after Context,
 // because the caller's time is then over.
-func (d *Delivery) AfterSuccessContext() context.Context {
+func (d *Delivery) OutboxSendContext() context.Context {
 	if d.w.batchMode {
 		return d.withContextValues(d.w.graceCtx)
 	}

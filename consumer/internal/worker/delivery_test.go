@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -99,7 +99,7 @@ func TestStartEndsNothing(t *testing.T) {
 // A copy is young enough when it is received, waits for a free handler, and comes to its claim after the record of its
 // first run has expired.
 func TestAgeIsJudgedAgainAfterAWait(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	inBubble(t, func(t *testing.T, h *harness) {
 		const window = 7 * 24 * time.Hour
 		h.Config.Workers, h.Config.Dedupe.Window = 1, window

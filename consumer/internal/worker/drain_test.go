@@ -13,8 +13,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -383,7 +383,7 @@ func TestLIF12_StopInEachMode(t *testing.T) {
 // A stopping worker logs what it is waiting for.
 func TestDrainTellsItsProgress(t *testing.T) {
 	onExclusiveQueue(t, func(t *testing.T, h *harness) {
-		var log testenv.SyncBuffer
+		var log basetest.SyncBuffer
 		h.Config.Logger, h.Config.Workers, h.Config.DrainTimeout = slog.New(slog.NewTextHandler(&log, nil)), 3,
 			23*time.Second
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, o order) (string, error) {
@@ -422,7 +422,7 @@ func TestDrainTellsItsProgress(t *testing.T) {
 
 func TestDrainTellsWhatIsLeftBehind(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		var log testenv.SyncBuffer
+		var log basetest.SyncBuffer
 		h.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		release := make(chan struct{})
 		h.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
@@ -458,7 +458,7 @@ func TestAWorkerSaysThatItReceives(t *testing.T) {
 	t.Parallel()
 	for _, by := range []string{"lookups=false", "lookups=true"} {
 		inBubble(t, func(t *testing.T, h *harness) {
-			var log testenv.SyncBuffer
+			var log basetest.SyncBuffer
 			h.Source, h.Config.Logger = named{h.Queue}, slog.New(slog.NewTextHandler(&log, nil))
 			if by == "lookups=true" {
 				h.UseLookup(workertest.FixedLookup(false, nil))

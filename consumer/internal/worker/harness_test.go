@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 
 	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 )
 
@@ -84,6 +84,6 @@ func (h *harness) wantNacksOnlyAfterHoldTimes() {
 }
 
 func TestMain(m *testing.M) {
-	testenv.ReduceGC()
+	basetest.ReduceGC()
 	m.Run()
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/internal/sched"
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -57,11 +57,11 @@ func (s *Stats) add(more Stats) {
 	s.BlockedGroups += more.BlockedGroups
 	s.ExtendFailures += more.ExtendFailures
 	s.SettleFailures += more.SettleFailures
-	s.RunningSince = ctxdeadline.Earliest(s.RunningSince, more.RunningSince)
-	s.FailingSince = ctxdeadline.Earliest(s.FailingSince, more.FailingSince)
+	s.RunningSince = optionaltime.Earliest(s.RunningSince, more.RunningSince)
+	s.FailingSince = optionaltime.Earliest(s.FailingSince, more.FailingSince)
 	s.FailingWidely = s.FailingWidely || more.FailingWidely
-	s.SlowedSince = ctxdeadline.Earliest(s.SlowedSince, more.SlowedSince)
-	s.BlockedSince = ctxdeadline.Earliest(s.BlockedSince, more.BlockedSince)
+	s.SlowedSince = optionaltime.Earliest(s.SlowedSince, more.SlowedSince)
+	s.BlockedSince = optionaltime.Earliest(s.BlockedSince, more.BlockedSince)
 	if s.ProviderErr == nil {
 		s.ProviderErr = more.ProviderErr
 	}

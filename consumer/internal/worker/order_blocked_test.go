@@ -10,7 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/memstore"
@@ -176,7 +176,7 @@ func (*manyGroups) Describe() queue.Capabilities { return queue.Capabilities{} }
 func (*manyGroups) Close(context.Context) error { return nil }
 
 func TestBlockedGroupsAreBounded(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	inCostlyBubble(t, func(t *testing.T, r *harness) {
 		r.Handle = workertest.HandlerFailingWith(dedupe.RetryAfter(errPlain, time.Hour))
 		c, err := workertest.NewConsumer(workertest.Operation, &manyGroups{n: 10_200}, memstore.New(),

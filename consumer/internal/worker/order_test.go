@@ -11,7 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/ratelimit"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -277,7 +277,7 @@ func (s *slow) Settle(ctx context.Context, m *queue.Message, d queue.Settlement)
 // Slow calls, pauses and failing heads neither reorder a group nor cause endless nacks. An eager source breaks the
 // contract by delivering past a delayed message, so it is tested without failures.
 func TestRandomCallsKeepTheOrderOfGroups(t *testing.T) {
-	for seed := range testenv.Seeds(t, testenv.SeedCount(40, 200)) {
+	for seed := range basetest.Seeds(t, basetest.SeedCount(40, 200)) {
 		eager := seed%2 == 0
 		t.Run(fmt.Sprintf("eager %v seed %d", eager, seed), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {

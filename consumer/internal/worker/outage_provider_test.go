@@ -9,7 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -349,7 +349,7 @@ func TestHandleBatchStopsHidingAMessageThatItHasAbandoned(t *testing.T) {
 }
 
 func TestOutageWithABacklogCostsFewCalls(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for name, tenant := range map[string]consumer.TenantSource{
 		"no tenants": {}, "two": consumer.TenantAttribute("Tenant"),
 	} {
@@ -371,7 +371,7 @@ func TestOutageWithABacklogCostsFewCalls(t *testing.T) {
 }
 
 func TestPoisonedMessageStopsNobodyAndEndsAsADeadLetterAfterADay(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	inCostlyBubble(t, func(t *testing.T, h *harness) {
 		h.StartProviderOutage(0)
 		h.Config.Dedupe.MaxAttempts, h.Config.Workers, h.Queue.Visibility = 3, 1, time.Hour
@@ -391,7 +391,7 @@ func TestPoisonedMessageStopsNobodyAndEndsAsADeadLetterAfterADay(t *testing.T) {
 }
 
 func TestFailingTenantStopsNoOtherTenant(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	inBubble(t, func(t *testing.T, h *harness) {
 		o := h.StartProviderOutage(0)
 		h.Config.Tenant = consumer.TenantAttribute("Tenant")

@@ -13,7 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -193,7 +193,7 @@ func TestDDB19_ThrottledClaims(t *testing.T) {
 
 // A record that cannot be read is one message's trouble, not the worker's.
 func TestUnreadableRecordStopsNothing(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Store.SetHooks(func(_, id string, _ store.Record) error {
 			if strings.HasPrefix(id, "bad") {
@@ -355,7 +355,7 @@ func TestPanicOfTheStoreAtTheProbe(t *testing.T) {
 // reported once, and the worker is not ready until it ends.
 func TestWritesAloneFailingIsOneFault(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
-		var log testenv.SyncBuffer
+		var log basetest.SyncBuffer
 		r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		r.SendMany("k", 20)
 		r.Store.SetHooks(func(call, _ string, _ store.Record) error {

@@ -19,7 +19,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/internal/worker"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -27,7 +27,7 @@ var seeds = flag.Uint64("seeds", 6, "how many storms")
 
 // The invariants hold for any order of goroutines. The bubble also fails the test if a goroutine is left.
 func TestInvariantsHoldWhenEverythingFailsAtOnce(t *testing.T) {
-	for seed := range testenv.Seeds(t, *seeds) {
+	for seed := range basetest.Seeds(t, *seeds) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &chaosTest{t: t, seed: seed, throws: map[string]uint64{}}

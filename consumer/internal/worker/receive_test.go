@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -32,7 +32,7 @@ func TestOPS03_ReceiveThatFailsAtOnce(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *harness) {
-				var log testenv.SyncBuffer
+				var log basetest.SyncBuffer
 				r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 				var failing atomic.Bool
 				failing.Store(true)
@@ -213,7 +213,7 @@ func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 
 // OPS-06: 100,000 messages are offered to a worker of zero-valued settings.
 func TestOPS06_WhatIsHeldIsBounded(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	inCostlyBubble(t, func(t *testing.T, r *harness) {
 		body := []byte(`{"amount":1,"pad":"` + strings.Repeat("x", 200<<10) + `"}`) // shared by all
 		for i := range 100_000 {
@@ -364,7 +364,7 @@ func (n nils) Receive(ctx context.Context, limit int) ([]*queue.Message, error) 
 
 func TestSourceThatHandsOutNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		var log testenv.SyncBuffer
+		var log basetest.SyncBuffer
 		h.Source, h.Config.Logger = nils{h.Queue}, slog.New(slog.NewTextHandler(&log, nil))
 		h.Queue.Send(message("k", `{"amount":1}`))
 		h.RunWorkerFor(time.Minute)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -62,7 +62,7 @@ func TestShortFaultLeavesFewOutcomesUnknown(t *testing.T) {
 
 func TestSlowedWorkerSaysSoAndStaysLive(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
-		var log testenv.SyncBuffer
+		var log basetest.SyncBuffer
 		r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		want := func(w *workertest.RunningWorker, since time.Time, state string, ends int) {
 			t.Helper()

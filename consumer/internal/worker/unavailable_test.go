@@ -10,7 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -30,7 +30,7 @@ func (h *harness) denyRecords(prefix string) {
 }
 
 func TestHealthyWorkWaitsAFifthOfASecondForEachUnavailableMessage(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for _, rejecter := range []string{"provider", "store"} {
 		for _, tenants := range []int{0, 1, 2} {
 			t.Run(fmt.Sprint(rejecter, ", tenants: ", tenants), func(t *testing.T) {
@@ -196,7 +196,7 @@ func (h *harness) wantDeliveries(most int) {
 }
 
 func TestThreeHoursOfOutageWithAFullParkedPoolNeedFiveDeliveries(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for name, tenant := range map[string]consumer.TenantSource{
 		"no tenants": {}, "one": consumer.TenantAttribute("Tenant"),
 	} {
@@ -247,7 +247,7 @@ func (h *harness) reserveFirst() *atomic.Int64 {
 }
 
 func TestOutageLeavesNoMorePartialThanAllowed(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for _, most := range []int{1, 30} {
 		inBubble(t, func(t *testing.T, h *harness) {
 			h.Config.Workers, h.Config.MaxPartial = 4, most

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -277,6 +277,6 @@ func HandleBatch(ctx context.Context, source queue.Source, p Processor, cfg Conf
 		stop()
 	})
 	<-ctx.Done()
-	w.drain(0, ctxdeadline.BatchSettleTimeout)
+	w.drain(0, detachedctx.BatchSettleTimeout)
 	return nil
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
@@ -54,7 +54,7 @@ func Truncate(text string, size int) string {
 // EarlierCopyAttributes are the attributes of an earlier copy that matter when the message is delivered again.
 type EarlierCopyAttributes struct {
 	Reason   string
-	Identity string
+	Identity string    // names the operation, tenant and key: see [deadletter.AttributeIdentity]
 	SentAt   time.Time // when the message was first sent; zero if unknown
 }
 
@@ -74,7 +74,7 @@ func (a *EarlierCopyAttributes) ParseAttribute(name, value string) error {
 			return err
 		}
 		// Any producer can set this attribute. A later time could get an old message past the age check.
-		a.SentAt = ctxdeadline.Earliest(a.SentAt, sent)
+		a.SentAt = optionaltime.Earliest(a.SentAt, sent)
 	}
 	return nil
 }

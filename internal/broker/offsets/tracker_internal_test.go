@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 var topic = [16]byte{1, 2, 3}
@@ -30,7 +30,7 @@ func (m *model) advance() {
 // once, and what a commit's metadata says is true.
 func TestTrackerAgainstAModel(t *testing.T) {
 	t.Parallel()
-	for seed := range testenv.Seeds(t, testenv.SeedCount(60, 300)) {
+	for seed := range basetest.Seeds(t, basetest.SeedCount(60, 300)) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		start := rnd.Int64N(1 << 40)
 		tr, m := New(start, nil), &model{base: start, next: start, open: map[int64]bool{}}
@@ -126,7 +126,7 @@ func handOver(t *testing.T, tr *Tracker, delays RecordDelays) *Tracker {
 
 func TestMapHoldsAThousandScatteredOpenRecordsOrADenseStretch(t *testing.T) {
 	t.Parallel()
-	for seed := range testenv.Seeds(t, 20) {
+	for seed := range basetest.Seeds(t, 20) {
 		rnd := rand.New(rand.NewPCG(seed, 2))
 		tr := New(0, nil)
 		keep := rnd.Int64N(100) + 2 // One of so many stays open.

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/internal/idempotency/keyescape"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"
 )
@@ -159,7 +159,7 @@ func (eng *Engine) releaseUnconfirmedClaim(ctx context.Context, c rules.Claim, w
 	if !w.Write || w.Next.Lease.Owner != c.Owner {
 		return // No claim was sent.
 	}
-	ctx, cancel := ctxdeadline.DetachWithTimeout(ctx, withdrawTimeout)
+	ctx, cancel := detachedctx.WithTimeout(ctx, withdrawTimeout)
 	defer cancel()
 	expected, _ := w.Precondition.Revision()
 	ev := rules.ReleaseClaim{

@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
@@ -183,7 +183,7 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 	}
 }
 
-type collector struct{ testenv.SyncBuffer }
+type collector struct{ basetest.SyncBuffer }
 
 func (c *collector) print(vs ...any) {
 	for _, v := range vs {

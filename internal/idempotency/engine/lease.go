@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 )
 
 // A claim on a key lasts for a lease, after which other workers presume its owner dead. This file renews the lease
@@ -159,7 +159,7 @@ func (h *leaseHeartbeat) run() {
 	for {
 		began := time.Now()
 		// A step that returns waits for this renewal, so it must not outlast a Lambda invocation.
-		err := h.op.renewLease(ctx, ctxdeadline.CapToHardDeadline(ctx, h.capToLease(interval)))
+		err := h.op.renewLease(ctx, detachedctx.CapToHardDeadline(ctx, h.capToLease(interval)))
 		if errors.Is(err, outcome.ErrLeaseLost) {
 			h.interruptHandler(outcome.ErrLeaseLost)
 			return

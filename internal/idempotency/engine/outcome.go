@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"
 )
@@ -169,7 +169,7 @@ func (op *Operation) outcomeWriteContext(ctx context.Context) (context.Context, 
 	if op.finishOptions.OutcomeContext != nil && ctx.Err() == nil {
 		return op.finishOptions.OutcomeContext, func() {}
 	}
-	return ctxdeadline.WithGracePeriod(ctx, op.engine.cfg.OutcomeTimeout)
+	return detachedctx.WithGracePeriod(ctx, op.engine.cfg.OutcomeTimeout)
 }
 
 // withAttemptDetails lets the [Transition] of an outcome name the handler's error and its steps.
@@ -396,7 +396,7 @@ func (op *Operation) notifyIfGivenUp(ctx context.Context, r *RunResult) {
 
 // runGiveUpCallback outlives ctx as the outcome does, because no later delivery repeats the callback.
 func (op *Operation) runGiveUpCallback(ctx context.Context, notice func(context.Context) error) error {
-	ctx, stop := ctxdeadline.WithGracePeriod(ctx, op.engine.cfg.OutcomeTimeout)
+	ctx, stop := detachedctx.WithGracePeriod(ctx, op.engine.cfg.OutcomeTimeout)
 	defer stop()
 	ctx, cancel := context.WithTimeout(httpretryguard.WithoutGuard(ctx), giveUpCallbackTimeout)
 	defer cancel()

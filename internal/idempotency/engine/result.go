@@ -13,7 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"
 )
@@ -262,8 +262,8 @@ func (op *Operation) finalizeResult(ctx context.Context, res *store.Result) {
 		// An upload or an encryption call may hang. During a shutdown it gets only half of the grace period, so that
 		// the completed record can still be written.
 		var cancel context.CancelFunc
-		ctx, cancel = ctxdeadline.WithGracePeriod(ctx,
-			ctxdeadline.CapToHardDeadline(ctx, op.engine.cfg.OutcomeTimeout)/2)
+		ctx, cancel = detachedctx.WithGracePeriod(ctx,
+			detachedctx.CapToHardDeadline(ctx, op.engine.cfg.OutcomeTimeout)/2)
 		defer cancel()
 	}
 	*res = op.engine.prepareResult(ctx, op.claimedRecord, op.owner, *res)

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/stdext/ctxdeadline"
+	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"
 )
@@ -164,7 +164,7 @@ func (run *outboxSendRound) sendMessagesOfKey(ctx context.Context, key store.Key
 		}
 	}()
 	defer safecall.Recover(&res.Err, "the store")
-	deadline := ctxdeadline.Earliest(time.Now().Add(run.keyTimeout), run.sendDeadline)
+	deadline := optionaltime.Earliest(time.Now().Add(run.keyTimeout), run.sendDeadline)
 	timed, cancel := context.WithDeadline(ctx, deadline.Add(writeTimeout))
 	defer cancel()
 	rec, err := run.engine.Load(timed, key)

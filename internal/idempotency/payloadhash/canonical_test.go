@@ -8,7 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 func TestFPR01_MemberOrder(t *testing.T) {
@@ -334,7 +334,7 @@ func TestError_Offset(t *testing.T) {
 // A parser that does work for each level, duplicate or member anew would not
 // finish these in a test's time.
 func TestLimits_HostileShapes(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{Volatile: []string{"/*/*/*/*/x", "/a/*/a/*/y"}})
 	var descending strings.Builder

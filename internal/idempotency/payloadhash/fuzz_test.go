@@ -8,7 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 const fuzzDepth = 128
@@ -87,8 +87,8 @@ func agreePointers(t *testing.T, body []byte, selected string, volatile ...strin
 func TestOracle_RandomDocuments(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
-	rng := rand.New(rand.NewPCG(1+testenv.FirstSeed(t), 2))
-	for range testenv.SeedCount(1_500, 6_000) {
+	rng := rand.New(rand.NewPCG(1+basetest.FirstSeed(t), 2))
+	for range basetest.SeedCount(1_500, 6_000) {
 		body := randomValue(rng, 4)
 		for range rng.IntN(3) { // most bodies have a defect or two
 			body = mutate(rng, body)

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -23,7 +23,7 @@ func FuzzStep(f *testing.F) {
 // The same without the fuzzer, on every run.
 func TestStepInvariants(t *testing.T) {
 	t.Parallel()
-	for seed := range testenv.Seeds(t, testenv.SeedCount(1000, 4000)) {
+	for seed := range basetest.Seeds(t, basetest.SeedCount(1000, 4000)) {
 		play(t, randomScript(seed))
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/internal/idempotency/tablescan"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -67,7 +67,7 @@ func runJob(t *testing.T, tb sized) (first tablescan.Progress, took time.Duratio
 }
 
 func TestAJobTakesTheTimeThatItAnnounces(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	for size, want := range map[store.TableSize]time.Duration{
 		{Records: 500e6, Bytes: 500e6 * 424, OnDemand: true}:  90 * time.Minute,
 		{Records: 3e6, Bytes: 3e6 * 424, OnDemand: true}:      2 * time.Minute,

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -127,7 +127,7 @@ func WithEngineTimeouts(cfg dedupe.Config, v engine.Timeouts) dedupe.Config {
 //
 // With the tag long it does nothing, so that at night reconcilers meet workers as often as in production.
 func SlowDownReconciler(cfg *dedupe.Config) {
-	if !testenv.Long {
+	if !basetest.Long {
 		EngineTimeoutsOf(cfg).AttentionPollInterval = 20 * time.Minute
 		EngineTimeoutsOf(cfg).ScanSegments = 2
 	}

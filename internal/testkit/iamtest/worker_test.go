@@ -19,9 +19,9 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/iamtest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
@@ -121,7 +121,7 @@ func book(_ context.Context, op *dedupe.Operation, _ int) (string, error) {
 }
 
 func TestPolicyOfTheWorker(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	inBubble(t, func(h *harness) {
 		_, err := h.tables.CreateTable(h.Context(), &dynamodb.CreateTableInput{
 			TableName: aws.String(appTable), BillingMode: types.BillingModePayPerRequest,

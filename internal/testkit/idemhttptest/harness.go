@@ -278,7 +278,7 @@ func (h *Harness) raceDuplicates(proceed chan<- struct{}, summary string) Respon
 	return h.WantEqualResponses(responses, 1, summary)
 }
 
-// BlockingHandler is a step that blocks until proceed delivers or the test ends.
+// BlockingHandler returns a handler that blocks until proceed delivers or the test ends.
 func (h *Harness) BlockingHandler(proceed <-chan struct{}) http.HandlerFunc {
 	return func(http.ResponseWriter, *http.Request) {
 		select {

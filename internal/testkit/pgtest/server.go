@@ -125,7 +125,7 @@ read -r _
 kill -9 $!
 `
 
-// PgBouncerURL is [NewSchemaURL] behind a real PgBouncer in transaction mode. Begin the test with testenv.SkipIfShort,
+// PgBouncerURL is [NewSchemaURL] behind a real PgBouncer in transaction mode. Begin the test with basetest.SkipIfShort,
 // because only the nightly run installs PgBouncer.
 func PgBouncerURL(tb testing.TB) string {
 	tb.Helper()

@@ -13,7 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/audittest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
@@ -55,7 +55,7 @@ func TestOpenUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the e
 		"options": {local("http://127.0.0.1:1"), []func(*config.LoadOptions) error{config.WithBaseEndpoint(url)}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.SetIsolatedAWSEnv(t, c.vars)
+			basetest.SetIsolatedAWSEnv(t, c.vars)
 			server.ResetCalls()
 			table, err := dynamoaudit.Open(t.Context(), "audit", dynamoaudit.Config{Retention: dynamoaudit.KeepForever},
 				c.opts...)
@@ -129,7 +129,7 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.SetIsolatedAWSEnv(t, c.vars)
+			basetest.SetIsolatedAWSEnv(t, c.vars)
 			_, err := dynamoaudit.Open(t.Context(), c.table, c.cfg)
 			for _, part := range c.says {
 				if !strings.Contains(fmt.Sprint(err), part) {
@@ -148,7 +148,7 @@ func TestOpenDoesNotNeedToDescribeTheTable(t *testing.T) { //nolint:paralleltest
 	server := awstest.New()
 	made(t, clientOf(server), dynamoaudit.Config{})
 	server.Inject(awstest.FailBefore("DescribeTable", 400, "AccessDeniedException"))
-	testenv.SetIsolatedAWSEnv(t, local(serve(t, server)))
+	basetest.SetIsolatedAWSEnv(t, local(serve(t, server)))
 	table, err := dynamoaudit.Open(t.Context(), "audit", dynamoaudit.Config{})
 	if err != nil {
 		t.Fatal(err)
@@ -160,7 +160,7 @@ func TestOpenDoesNotNeedToDescribeTheTable(t *testing.T) { //nolint:paralleltest
 
 // A worker that is told to stop while it starts is not misconfigured.
 func TestOpenThatIsCanceledDoesNotBlameTheCredentials(t *testing.T) { //nolint:paralleltest // sets the environment
-	testenv.SetIsolatedAWSEnv(t, local("http://127.0.0.1:1"))
+	basetest.SetIsolatedAWSEnv(t, local("http://127.0.0.1:1"))
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err := dynamoaudit.Open(ctx, "audit", dynamoaudit.Config{})

@@ -13,11 +13,11 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/internal/testkit/audittest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/store/postgres/internal/testpool"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 	"github.com/claimonce/claimonce/store/postgres/pgaudit"
 )
 
@@ -36,20 +36,20 @@ func made(t *testing.T, pool *pgxpool.Pool) *pgaudit.Table {
 
 func TestTableKeepsTheContract(t *testing.T) {
 	t.Parallel()
-	audittest.RunConformanceTests(t, func(t *testing.T) audittest.TableUnderTest { return made(t, testpool.Pool(t)) })
+	audittest.RunConformanceTests(t, func(t *testing.T) audittest.TableUnderTest { return made(t, pooltest.Pool(t)) })
 }
 
 func TestTableKeepsTheContractBehindPgBouncer(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
-	open := func(t *testing.T) *pgaudit.Table { return made(t, testpool.Connect(t, pgtest.PgBouncerURL(t))) }
+	open := func(t *testing.T) *pgaudit.Table { return made(t, pooltest.Connect(t, pgtest.PgBouncerURL(t))) }
 	audittest.RunConformanceTests(t, func(t *testing.T) audittest.TableUnderTest { return open(t) })
 	keepsEntriesForTheRetention(t, open(t))
 }
 
 func TestMigrationsAgreeWithTheCheck(t *testing.T) {
 	t.Parallel()
-	testpool.MigrationSuite{
+	pooltest.MigrationSuite{
 		Table: "claimonce_audit", Files: pgaudit.Migrations(), Migrate: pgaudit.Migrate,
 		Check: func(ctx context.Context, pool *pgxpool.Pool) error { return pgaudit.New(pool).Check(ctx) },
 	}.Run(t)
@@ -57,7 +57,7 @@ func TestMigrationsAgreeWithTheCheck(t *testing.T) {
 
 func TestAppendNeedsOnlyInsert(t *testing.T) {
 	t.Parallel()
-	pool := testpool.Connect(t, pgtest.NewSchemaURL(t), func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+	pool := pooltest.Connect(t, pgtest.NewSchemaURL(t), func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 	table := made(t, pool)
 	pgtest.MustExec(t, pool, fmt.Sprintf(`CREATE ROLE %[1]s; GRANT USAGE ON SCHEMA %[1]s TO %[1]s;
 		GRANT INSERT ON claimonce_audit TO %[1]s; SET ROLE %[1]s`,
@@ -74,11 +74,11 @@ func TestAppendNeedsOnlyInsert(t *testing.T) {
 func TestWorkerWithTheDocumentedGrantCannotForgeADecision(t *testing.T) {
 	t.Parallel()
 	address, list := pgtest.NewSchemaURL(t), audittest.SampleEntries(audittest.NthOperationKey(1), 3)
-	table := made(t, testpool.Connect(t, address))
+	table := made(t, pooltest.Connect(t, address))
 	list[0].Operator, list[2].Operator = "kim", "kim"
 	audittest.MustAppend(t, table, list[0])
 
-	worker := testpool.Connect(t, address, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+	worker := pooltest.Connect(t, address, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 	pgtest.MustExec(t, worker, fmt.Sprintf(`CREATE ROLE %[1]s; GRANT USAGE ON SCHEMA %[1]s TO %[1]s;
 		GRANT INSERT (time, id, key_hash, event, outcome, entry) ON claimonce_audit TO %[1]s; SET ROLE %[1]s`,
 		pgtest.QueryValue[string](t, worker, `SHOW search_path`)))
@@ -100,7 +100,7 @@ func TestWorkerWithTheDocumentedGrantCannotForgeADecision(t *testing.T) {
 
 func TestACorruptRowHidesNoOtherEntry(t *testing.T) {
 	t.Parallel()
-	pool := testpool.Pool(t)
+	pool := pooltest.Pool(t)
 	table, list := made(t, pool), audittest.SampleEntries(audittest.NthOperationKey(1), 3)
 	audittest.MustAppend(t, table, list[0], list[2])
 	pgtest.MustExec(t, pool, `INSERT INTO claimonce_audit (time, id, key_hash, event, outcome, entry)
@@ -117,7 +117,7 @@ func TestACorruptRowHidesNoOtherEntry(t *testing.T) {
 
 func TestSweepKeepsEntriesForTheRetention(t *testing.T) {
 	t.Parallel()
-	keepsEntriesForTheRetention(t, made(t, testpool.Pool(t)))
+	keepsEntriesForTheRetention(t, made(t, pooltest.Pool(t)))
 }
 
 func keepsEntriesForTheRetention(t *testing.T, table *pgaudit.Table) {
@@ -138,13 +138,13 @@ func keepsEntriesForTheRetention(t *testing.T, table *pgaudit.Table) {
 
 // An operator's change follows its entry. A failover must not keep the change and lose the entry.
 func TestAppendWaitsForTheStandby(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
-	pair := testpool.NewReplicaPair(t)
-	table, entries := made(t, testpool.Connect(t, pair.PrimaryURL)),
+	pair := pooltest.NewReplicaPair(t)
+	table, entries := made(t, pooltest.Connect(t, pair.PrimaryURL)),
 		audittest.SampleEntries(audittest.NthOperationKey(1), 1)
 	pair.DisconnectStandby()
-	stop := pair.ExecRepeatedly(testpool.CancelSyncWaitsSQL)
+	stop := pair.ExecRepeatedly(pooltest.CancelSyncWaitsSQL)
 	for try := range 2 { // The second try finds the entry, and writes nothing.
 		if table.Append(t.Context(), entries) == nil {
 			t.Errorf("try %d: got no error without the standby", try+1)

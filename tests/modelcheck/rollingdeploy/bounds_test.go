@@ -1,12 +1,12 @@
 package rollingdeploy_test
 
 import (
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/tests/modelcheck/rollingdeploy"
 )
 
 func scenarios() map[string]rollingdeploy.Scenario {
-	return testenv.UsualOrExhaustive(smallScenarios(), largeScenarios())
+	return basetest.UsualOrExhaustive(smallScenarios(), largeScenarios())
 }
 
 // smallScenarios are what go test tries.

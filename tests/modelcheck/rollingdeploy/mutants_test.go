@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/tests/modelcheck/rollingdeploy"
 )
@@ -21,13 +21,13 @@ type mutant struct {
 
 // TestMutantsAreCaught removes one rule at a time. The real Apply must keep the invariant in the same scenario.
 func TestMutantsAreCaught(t *testing.T) {
-	testenv.SkipUnlessLong(t)
+	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	all := slices.Concat(callMutants(), reconcileGroupMutants(), keyMutants(), keyDateMutants(), crashMutants(),
 		errorMutants(), firstStepMutants(), startedStepMutants(), vouchMutants(), correctionMutants(), expiryMutants(),
 		giveUpMutants(), finalEndMutants(), jobEndMutants(), repeatableJobMutants(), claimStepMutants())
 	t.Cleanup(func() {
-		testenv.AddSummaryLine(t, "%11d  mutants of the rules for versions and sources, all caught", len(all))
+		basetest.AddSummaryLine(t, "%11d  mutants of the rules for versions and sources, all caught", len(all))
 	})
 	for _, m := range all {
 		t.Run(m.name, func(t *testing.T) {

@@ -3,7 +3,7 @@ package rollingdeploy_test
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/tests/modelcheck/rollingdeploy"
 )
 
@@ -49,7 +49,7 @@ func consumers(versions ...rollingdeploy.Version) (all []rollingdeploy.Version) 
 }
 
 func TestPromisesHoldAcrossVersionsAndSources(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, w := range scenarios() {
 		t.Run(name, func(t *testing.T) {
@@ -58,7 +58,7 @@ func TestPromisesHoldAcrossVersionsAndSources(t *testing.T) {
 			if found.Broken != 0 {
 				t.Fatalf("\n%s", found.Counterexample)
 			}
-			testenv.AddSummaryLine(t, "%11d  states of %d versions, %s: holds", found.States, len(w.Versions), name)
+			basetest.AddSummaryLine(t, "%11d  states of %d versions, %s: holds", found.States, len(w.Versions), name)
 			t.Logf("%d states", found.States)
 		})
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -17,7 +17,7 @@ import (
 // TestMutantsAreCaught adds one unsafe feature to the client, or removes one check.
 // The real client must keep every invariant in the same scenario.
 func TestMutantsAreCaught(t *testing.T) {
-	testenv.SkipUnlessLong(t)
+	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	small := runbooks.Scenario{Recovery: runbooks.Lookup, Decisions: 2, Faults: 1}
 	withList := runbooks.Scenario{Recovery: runbooks.Lookup, Decisions: 2, Faults: 2, WithKeyList: true}
@@ -43,7 +43,7 @@ func TestMutantsAreCaught(t *testing.T) {
 		},
 	}
 	t.Cleanup(func() {
-		testenv.AddSummaryLine(t, "%11d  mutants of the operators' commands, all caught", len(mutants))
+		basetest.AddSummaryLine(t, "%11d  mutants of the operators' commands, all caught", len(mutants))
 	})
 	for _, m := range mutants {
 		t.Run(m.name, func(t *testing.T) {
@@ -56,7 +56,7 @@ func TestMutantsAreCaught(t *testing.T) {
 
 // Each case shows that the runbooks need an instruction. If one is no longer found, its instruction can go.
 func TestMutantsOfTheRunbooksAreCaught(t *testing.T) {
-	testenv.SkipUnlessLong(t)
+	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	small := runbooks.Scenario{Recovery: runbooks.Lookup, Decisions: 2, Faults: 1, WithKeyList: true}
 	twoFaults := runbooks.Scenario{Recovery: runbooks.SameKey, Faults: 2, Restore: true}
@@ -86,7 +86,7 @@ func TestMutantsOfTheRunbooksAreCaught(t *testing.T) {
 		{"a restore finishes a terminated key", runbooks.FinishesTerminatedAfterRestore, twoSteps, runbooks.PaidOnce},
 		{"a compensated key is retried", runbooks.RetriesCompensatedAfterRestore, twoSteps, runbooks.CompletedIsPaid},
 	}
-	t.Cleanup(func() { testenv.AddSummaryLine(t, "%11d  mutants of the runbooks, all caught", len(mutants)) })
+	t.Cleanup(func() { basetest.AddSummaryLine(t, "%11d  mutants of the runbooks, all caught", len(mutants)) })
 	for _, m := range mutants {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()

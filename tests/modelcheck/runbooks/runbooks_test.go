@@ -6,12 +6,12 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/tests/modelcheck/runbooks"
 )
 
 func TestMain(m *testing.M) {
-	testenv.ReduceGC()
+	basetest.ReduceGC()
 	m.Run()
 }
 
@@ -49,7 +49,7 @@ func requireInvariantsHold(t *testing.T, w runbooks.Scenario) (states int) {
 }
 
 func TestPromisesHoldForTruthfulOperators(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	usual := []runbooks.Scenario{
 		{Decisions: 2, Faults: 1, WithKeyList: true},
@@ -61,7 +61,7 @@ func TestPromisesHoldForTruthfulOperators(t *testing.T) {
 		{Decisions: 4, Faults: 1, Restore: true},
 		{Decisions: 2, Faults: 1, Restore: true, WithKeyList: true},
 	}
-	for _, bounds := range testenv.UsualOrExhaustive(usual, exhaustive) {
+	for _, bounds := range basetest.UsualOrExhaustive(usual, exhaustive) {
 		t.Run(describe(bounds), func(t *testing.T) {
 			t.Parallel()
 			states := 0
@@ -72,7 +72,7 @@ func TestPromisesHoldForTruthfulOperators(t *testing.T) {
 			if bounds.Restore {
 				verdict = "no new counterexample"
 			}
-			testenv.AddSummaryLine(t, "%11d  states of operators, %s: %s", states, describe(bounds), verdict)
+			basetest.AddSummaryLine(t, "%11d  states of operators, %s: %s", states, describe(bounds), verdict)
 			t.Logf("%d states", states)
 		})
 	}
@@ -91,7 +91,7 @@ func describe(w runbooks.Scenario) string {
 
 // If the search stops finding this history, delete CompletedIsPaidAfterLostRetry and its paragraph in the docs.
 func TestLostRetryThatWasDeclinedLateEndsDoneButUnpaid(t *testing.T) {
-	testenv.SkipUnlessLong(t)
+	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	w := runbooks.Scenario{Recovery: runbooks.SameKey, Handler: runbooks.Call, Decisions: 2, Faults: 2, Restore: true}
 	want := []string{
@@ -113,7 +113,7 @@ func TestLostRetryThatWasDeclinedLateEndsDoneButUnpaid(t *testing.T) {
 
 // It takes three decisions to retry an imported record twice, with a restore in between that loses the first payment.
 func TestSecondRetryOfAnImportedRecordGetsNewKeys(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	t.Parallel()
 	requireInvariantsHold(t, runbooks.Scenario{Recovery: runbooks.SameKey, Decisions: 3, Faults: 1, Restore: true})
 }

@@ -141,7 +141,7 @@ func (s *Server) prepareTransaction(in *transactWriteInput) (*transaction, error
 
 // evaluate tries every operation on the state before the transaction. All are on
 // different items, so none sees another. An item or key that does not fit its table
-// cancels alone: nothing is tried then, and only the first such fault is named.
+// cancels the transaction before any condition is checked, and only the first such fault is named.
 func (tx *transaction) evaluate() []cancellationReason {
 	reasons := make([]cancellationReason, len(tx.ops))
 	for i := range reasons {

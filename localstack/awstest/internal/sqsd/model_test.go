@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 // model is a queue so simple that it is plainly right: a list, searched in full each time.
@@ -88,7 +88,7 @@ type walk struct {
 func TestQueueAgainstModel(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"q", "q.fifo"} {
-		for seed := range testenv.Seeds(t, testenv.SeedCount(2, 8)) {
+		for seed := range basetest.Seeds(t, basetest.SeedCount(2, 8)) {
 			t.Run(fmt.Sprint(name, seed), func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {

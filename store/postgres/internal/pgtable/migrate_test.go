@@ -17,11 +17,11 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
-	"github.com/claimonce/claimonce/store/postgres/internal/testpool"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
 // release returns the schema of a release with up to three migrations: a table, a column and an index.
@@ -93,7 +93,7 @@ func awaitBlockedBy(t *testing.T, pool *pgxpool.Pool, tx pgx.Tx) int {
 
 func TestReleasesShareATable(t *testing.T) {
 	t.Parallel()
-	pool := testpool.Connect(t, pgtest.NewSchemaURL(t), func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+	pool := pooltest.Connect(t, pgtest.NewSchemaURL(t), func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 	migrate(t, pool, release(1), "001.sql")
 	pgtest.QueryValue[int](t, pool, insertNote) // The old worker has prepared its statement.
 	wantCheck(t, pool, release(3), "migration 002.sql has not run")
@@ -109,13 +109,13 @@ func TestReleasesShareATable(t *testing.T) {
 func TestManyProcessesUpgradeAtOnce(t *testing.T) { upgradeAtOnce(t, pgtest.NewSchemaURL) }
 
 func TestManyProcessesUpgradeAtOnceBehindPgBouncer(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	upgradeAtOnce(t, pgtest.PgBouncerURL)
 }
 
 func upgradeAtOnce(t *testing.T, newURL func(testing.TB) string) {
 	t.Parallel()
-	pool := testpool.Connect(t, newURL(t))
+	pool := pooltest.Connect(t, newURL(t))
 	migrate(t, pool, release(1), "001.sql")
 	added := make([][]string, 4)
 	var processes sync.WaitGroup
@@ -136,7 +136,7 @@ func upgradeAtOnce(t *testing.T, newURL func(testing.TB) string) {
 
 func TestWorkersWriteWhileAMigrationWaitsForALongTransaction(t *testing.T) {
 	t.Parallel()
-	pool := testpool.Pool(t)
+	pool := pooltest.Pool(t)
 	migrate(t, pool, release(1), "001.sql")
 	for i, added := range []string{"002.sql", "notes_urgent"} {
 		long := openWrite(t, pool)
@@ -155,7 +155,7 @@ func TestWorkersWriteWhileAMigrationWaitsForALongTransaction(t *testing.T) {
 
 func TestInterruptedIndexIsBuiltAgain(t *testing.T) {
 	t.Parallel()
-	pool := testpool.Pool(t)
+	pool := pooltest.Pool(t)
 	migrate(t, pool, release(2), "001.sql", "002.sql")
 	long := openWrite(t, pool)
 	var migration sync.WaitGroup
@@ -192,7 +192,7 @@ func TestChangesByHandAreNamedAndLeftAlone(t *testing.T) {
 		`ALTER INDEX notes_urgent SET (fillfactor = 70); ALTER INDEX notes_urgent RENAME TO x`: "",
 		`SET quote_all_identifiers = on`: "",
 	} {
-		pool := testpool.Connect(t, pgtest.NewSchemaURL(t), func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+		pool := pooltest.Connect(t, pgtest.NewSchemaURL(t), func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 		migrate(t, pool, release(3), "001.sql", "002.sql", "notes_urgent")
 		pgtest.MustExec(t, pool, change)
 		wantCheck(t, pool, release(3), advice) // Migrate may replace the connection, and so undo a SET.
@@ -207,8 +207,8 @@ func TestChangesByHandAreNamedAndLeftAlone(t *testing.T) {
 func TestOnlyAChangeNeedsTheOwner(t *testing.T) {
 	t.Parallel()
 	address := pgtest.NewSchemaURL(t)
-	migrate(t, testpool.Connect(t, address), release(1), "001.sql")
-	worker := testpool.Connect(t, address+"&role=pg_write_all_data")
+	migrate(t, pooltest.Connect(t, address), release(1), "001.sql")
+	worker := pooltest.Connect(t, address+"&role=pg_write_all_data")
 	migrate(t, worker, release(1))
 	_, err := release(2).Migrate(t.Context(), worker)
 	if !errors.Is(err, store.ErrMisconfigured) || !strings.Contains(err.Error(), "as the table's owner") {
@@ -219,7 +219,7 @@ func TestOnlyAChangeNeedsTheOwner(t *testing.T) {
 // A second table would be empty, so every duplicate of a finished operation would run again.
 func TestAdviceForAMissingTableBeginsWithTheSearchPath(t *testing.T) {
 	t.Parallel()
-	err := (&pgtable.Table{Pool: testpool.Pool(t), Name: "notes"}).Check(t.Context(), release(1))
+	err := (&pgtable.Table{Pool: pooltest.Pool(t), Name: "notes"}).Check(t.Context(), release(1))
 	before, _, _ := strings.Cut(fmt.Sprint(err), "claimonce table create")
 	if !strings.Contains(before, "search_path") {
 		t.Errorf("got %v, want the search_path named before a new table", err)

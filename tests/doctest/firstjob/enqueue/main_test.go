@@ -8,12 +8,12 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/testenv"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/localtest"
 )
 
 func TestJobThatIsEnqueuedTwiceRunsOnce(t *testing.T) {
-	testenv.SkipIfShort(t)
+	basetest.SkipIfShort(t)
 	stack := localtest.New(t)
 	for _, variable := range stack.Env {
 		name, value, _ := strings.Cut(variable, "=")

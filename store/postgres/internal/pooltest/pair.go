@@ -1,4 +1,4 @@
-package testpool
+package pooltest
 
 import (
 	"context"
@@ -38,7 +38,7 @@ type ReplicaPair struct {
 	primary, standby *pgxpool.Pool
 }
 
-// NewReplicaPair starts both servers. That is slow, so begin the test with testenv.SkipIfShort.
+// NewReplicaPair starts both servers. That is slow, so begin the test with basetest.SkipIfShort.
 func NewReplicaPair(tb testing.TB) *ReplicaPair {
 	tb.Helper()
 	dir := pgtest.StartWithScript(tb, pgtest.Initdb, pairScript, "")

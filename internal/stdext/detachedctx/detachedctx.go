@@ -1,7 +1,7 @@
-// Package ctxdeadline makes the contexts of calls that must go on after their caller's context has ended, such as the
+// Package detachedctx makes the contexts of calls that must go on after their caller's context has ended, such as the
 // write of an outcome. In a container they get the time that they ask for. On AWS Lambda, none may pass the
 // invocation's end, which is the hard deadline.
-package ctxdeadline
+package detachedctx
 
 import (
 	"context"
@@ -10,7 +10,7 @@ import (
 
 type hardDeadlineKey struct{}
 
-// WithHardDeadline sets the time at which open contexts from [DetachWithTimeout] and [WithGracePeriod] end.
+// WithHardDeadline sets the time at which open contexts from [WithTimeout] and [WithGracePeriod] end.
 // It does not end ctx itself.
 func WithHardDeadline(ctx context.Context, end time.Time) context.Context {
 	return context.WithValue(ctx, hardDeadlineKey{}, end)
@@ -22,8 +22,8 @@ func HardDeadline(ctx context.Context) time.Time {
 	return end
 }
 
-// DetachWithTimeout returns a context that ends after d, whatever happens to ctx.
-func DetachWithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+// WithTimeout returns a context that ends after d, whatever happens to ctx.
+func WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), CapToHardDeadline(ctx, d))
 }
 
@@ -57,11 +57,3 @@ func CapToHardDeadline(ctx context.Context, d time.Duration) time.Duration {
 // It is short, because a batch may have a hard deadline. The worker enforces it, and the Lambda adapter reserves time
 // for it.
 const BatchSettleTimeout = 800 * time.Millisecond
-
-// Earliest returns the earlier of two times. A zero time means that there is none, as with [HardDeadline].
-func Earliest(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
-}

@@ -1,6 +1,6 @@
-// Package testpool adds to package pgtest what needs pgx: pools, a primary with a standby, and tests of
+// Package pooltest adds to package pgtest what needs pgx: pools, a primary with a standby, and tests of
 // migrations.
-package testpool
+package pooltest
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package testpool
+package pooltest
 
 import (
 	"context"

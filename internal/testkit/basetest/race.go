@@ -1,7 +1,7 @@
-//go:build !race
+//go:build race
 
-package testenv
+package basetest
 
 // Race reports whether the tests were built with the race detector. It slows code down, so tests use Race to skip
 // timing checks and long runs.
-const Race = false
+const Race = true

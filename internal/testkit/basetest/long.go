@@ -1,6 +1,6 @@
 //go:build long
 
-package testenv
+package basetest
 
 // Long reports whether the tests were built with the tag long, as they are each night.
 const Long = true
