@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -131,7 +132,7 @@ func ReadStatement(file string, r io.Reader, c StatementColumns) ([]StatementLin
 	if err != nil {
 		return nil, fmt.Errorf("the statement %s: %w", file, err)
 	}
-	return slices.Concat(s.chunks...), nil
+	return s.joinChunks(), nil
 }
 
 // A statementReader is one run of [ReadStatement]. All names and values in it are in lower case.
@@ -241,6 +242,19 @@ func (s *statementReader) appendLine(line StatementLine) {
 		last++
 	}
 	s.chunks[last] = append(s.chunks[last], line)
+}
+
+// joinChunks returns all lines in one slice, and releases the chunks.
+func (s *statementReader) joinChunks() []StatementLine {
+	lines := slices.Concat(s.chunks...)
+	s.chunks = nil
+	// So large a copy often starts a garbage collection that finds both copies alive. Go would then let the heap grow
+	// to twice their sum, which adds 100 MiB for a million lines. Another collection corrects that target.
+	const manyLines = 500_000
+	if len(lines) >= manyLines {
+		runtime.GC()
+	}
+	return lines
 }
 
 // searchableText returns the text in which to look for keys and ids, usually the whole row. For a payment with a key in
