@@ -51,6 +51,9 @@ type DeadLetter struct {
 	// Only [Client.ReceiveDeadLetters] sets it.
 	// Show it wherever an operator confirms the redrive.
 	Precondition string
+	// StaysForLookup means that Outcome is RedriveInvalid because the record waits for a lookup function, and not
+	// because the worker rejected the message. [ConsequenceLookup] then says what a redrive does.
+	StaysForLookup bool
 
 	// NoEffect means that the worker rejected the message before any run. The operator then gets no warning. A second
 	// operator's approval is not waived, because somebody may have sent the request again under a new key.
@@ -95,6 +98,7 @@ func (c *Client) PreviewRedrive(ctx context.Context, s DeadLetterFilter, m *queu
 	default:
 		l.CanPayAgain = redriveCanPayAgain(l.Record, now)
 		l.Outcome, l.Explanation = l.predictRedriveOutcome(locator, now)
+		l.StaysForLookup = l.Explanation == explainAwaitedLookup(l.Record)
 		l.NoEffect = l.hadNoEffect(locator, now)
 	}
 	if l.Record.Partial() {
@@ -163,10 +167,7 @@ func (l DeadLetter) predictRedriveOutcome(
 		awaitsLookup(rec, now) && now.After(rec.Reconcile.Until):
 		// The record waits for a lookup by the queue or service that claimed it (its ReconcileGroup), and no reconciler
 		// holds its lease. Whoever gets the message may run that lookup. After a queue was renamed, nobody else will.
-		return RedriveInvalid, "nobody knows whether " + describeEffectInDoubt(rec) +
-			" took effect, and it waits for " +
-			describeLookupFunc(rec) + ": if that queue is gone, redrive it with --invalid, " +
-			"but only to a worker whose lookup function queries the same provider"
+		return RedriveInvalid, explainAwaitedLookup(rec)
 	case rules.WasJobHandlerRejected(&rec) || rules.WasPlainHandlerRejected(&rec):
 		// A deploy has replaced the handler of a half-finished operation, and the new one might not skip the provider
 		// calls (steps) that the old one has made.
@@ -180,6 +181,12 @@ func (l DeadLetter) predictRedriveOutcome(
 			"the worker finds the record if there is one, and otherwise runs it"
 	}
 	return redriveOutcomeOf(l.Message.DeadLetterReason, l.Record, l.CanPayAgain)
+}
+
+func explainAwaitedLookup(rec store.Record) string {
+	return "nobody knows whether " + describeEffectInDoubt(rec) + " took effect, and it waits for " +
+		describeLookupFunc(rec) + ": if that queue is gone, redrive it with --invalid, " +
+		"but only to a worker whose lookup function queries the same provider"
 }
 
 func (l DeadLetter) hadNoEffect(locator deadLetterRecordLocator, now time.Time) bool {

@@ -20,8 +20,7 @@ import (
 // They build on these facts of a record:
 //   - StateUnknown: an attempt may have taken effect, and no retry runs until somebody resolves that.
 //   - MayHaveUnrecordedEffect: an earlier attempt may have had an effect beyond the completed steps (the field
-//     Doubt is set).
-//     This can hold while retries go on, as after a timeout under SameKey.
+//     Doubt is set). This can hold while retries go on, as after a timeout under SameKey.
 //   - InDoubt: the state is unknown, or MayHaveUnrecordedEffect holds and a repeat is not harmless. Harmless means
 //     AtLeastOnce, any handler but a consumer.Call, no recorded step, and no attempt that relies on a downstream key.
 //   - Partial: a step has taken effect, but the operation is not completed.
@@ -69,8 +68,8 @@ func redriveCanPayAgain(rec store.Record, now time.Time) bool {
 
 // NeedsProviderCheck reports whether somebody must still ask the provider about a retryable record.
 // DoubtResolvedForRetry means that a reconciler or an operator has allowed a retry, and that no attempt has run since.
-// It does not rule out an effect: a delayed request can still pay,
-// and an operator's override sets it without a finding.
+// It does not rule out an effect: a delayed request can still pay, and an operator's override sets it without a
+// finding.
 func NeedsProviderCheck(rec store.Record) bool {
 	return rec.State == store.StateRetryable && UnsafeToRepeat(rec) && rec.Doubt != store.DoubtResolvedForRetry
 }

@@ -11,10 +11,13 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -319,4 +322,22 @@ func TestARedriveWarnsOfALookupEvenIfLookupsSeemToHaveStopped(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The tools replace the explanation of a dead letter that stays for a lookup. A rejected message must keep its own.
+func TestARejectedMessageDoesNotStayForALookup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPayout(t, "payouts")
+		p.deliver(lookupRecovery(), errDown)
+		for reason, want := range map[string]bool{
+			deadletter.OutcomePending: true, deadletter.KeyReuse: false, deadletter.MalformedBody: false,
+		} {
+			m := &queue.Message{DeadLetterReason: reason, Identity: dlqmeta.IdentityOf(p.key, "").String()}
+			got := must(p.client.PreviewRedrive(t.Context(), triage.DeadLetterFilter{}, m))
+			if got.Outcome != triage.RedriveInvalid || got.StaysForLookup != want {
+				t.Errorf("%s: got %t with %q, want %t", reason, got.StaysForLookup, got.Explanation, want)
+			}
+		}
+	})
 }
