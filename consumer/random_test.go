@@ -119,7 +119,7 @@ func randomFaults(t *testing.T, seed uint64, groups int) {
 		}
 		queue.Send(m)
 	}
-	w := &workertest.FlakyHandler{Rand: d}
+	w := &workertest.RandomlyFailingHandler{Rand: d}
 	start := func() *workertest.RunningWorker {
 		c, err := workertest.NewConsumer(operation, flakySource{queue.Source(), d},
 			flakyStore{records, d}, consumer.JSON(w.Handle), consumer.Config{

@@ -31,7 +31,8 @@
 //     and which errors wrap [queue.ErrMisconfigured].
 //   - Contexts that end during a call, except for Receive.
 //   - Dead letters that are interrupted, too large or no longer held, and whether the copy keeps its group.
-//   - Settle's result moved, and [queue.Settlement].History, and whether a received dead letter has its Identity.
+//   - Whether Settle reports that a nacked message has moved elsewhere, such as to a retry topic.
+//   - [queue.Settlement].History, and whether a received dead letter has its Identity.
 //   - Whether MaxRedeliveryAge and Window are right for the broker.
 //     MaxRedeliveryAge is only compared with the harness's number.
 //   - When and where an abandoned message returns. The suite only checks that it is not lost.

@@ -105,7 +105,7 @@ func Topic(name string, cfg Config) *Source {
 		Name:           "the topic " + name + " in the group " + cfg.Group,
 		PendingTimeout: s.unknownOutcomeTimeout(), Check: s.Check, MaxRedeliveryAge: s.maxRedeliveryAge,
 		LastPoll: s.lastPollTime,
-		FatalErr: s.fatalErr, InheritLogger: inheritedlog.SetTargetFunc(cfg.Logger),
+		FatalErr: s.fatalErr, InheritLogger: inheritedlog.TargetSetter(cfg.Logger),
 	}
 	err := cfg.validate(topics)
 	if err == nil {

@@ -135,7 +135,7 @@ func (s *Sender) setClient(client *sqs.Client) {
 
 // Describe implements [store.Sender]. The sender logs to [slog.Default] until it inherits a consumer's logger.
 func (s *Sender) Describe() store.SenderCapabilities {
-	return store.SenderCapabilities{CheckAtStartup: s.CheckAtStartup, InheritLogger: inheritedlog.SetTargetFunc(s.log)}
+	return store.SenderCapabilities{CheckAtStartup: s.CheckAtStartup, InheritLogger: inheritedlog.TargetSetter(s.log)}
 }
 
 // CheckAtStartup verifies the SDK's environment. A missing queue shows only with its first message.

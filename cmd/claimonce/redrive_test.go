@@ -402,7 +402,7 @@ func TestRedriveSaysIfARetryOnlyAddsNulls(t *testing.T) {
 	})
 }
 
-// SQS cuts a dead letter's detail, and the record's reason comes first in it.
+// A long detail of a dead letter is cut, and the record's reason comes first in it.
 func TestTheLetterOfALongLoopKeepsItsWarningAndItsIdentity(t *testing.T) {
 	basetest.SkipIfShort(t)
 	long := errors.New(strings.Repeat("no ", rules.MaxReasonBytes))

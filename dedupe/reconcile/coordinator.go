@@ -61,9 +61,9 @@ type passCoordinator struct {
 	inFlight sync.WaitGroup // work on records, which may outlast the pass that started it
 }
 
-// startQueueWorkers processes the records that this process has scheduled in memory for a later check, with or without
-// the lease. drain waits until no work is due or running.
-func (pc *passCoordinator) startQueueWorkers(ctx, workCtx context.Context) (drain func()) {
+// startDelayQueueWorkers processes the records that this process has scheduled in memory for a later check, with or
+// without the lease. drain waits until no work is due or running.
+func (pc *passCoordinator) startDelayQueueWorkers(ctx, workCtx context.Context) (drain func()) {
 	draining := make(chan struct{})
 	for _, r := range pc.operationReconcilers {
 		pc.inFlight.Go(func() { r.processDelayQueue(ctx, workCtx, draining) })

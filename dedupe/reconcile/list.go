@@ -378,7 +378,7 @@ func (r *operationReconciler) isExhaustedJob(ctx context.Context, key dedupe.Key
 // isBeingReconciled reports whether an unknown outcome is known to be in the hands of a reconciler. If that is unclear,
 // the record needs an operator. So a backlog that the reconciler cannot get through hides no record from operators.
 //
-// It does no I/O. seenFacts is this process's memory of what earlier loads have shown, with a marker for each fact.
+// It does no I/O. seenFacts is this process's memory of what earlier loads have shown, with a hash for each fact.
 func (r *operationReconciler) isBeingReconciled(rec store.Record) bool {
 	waited := r.engine.Now().Sub(rec.Attention.At)
 	switch {

@@ -129,7 +129,7 @@ func (r *operationReconciler) handleSendResult(ctx context.Context, res outboxre
 }
 
 // outboxMessagesLostFact identifies a record that stores fewer outbox messages than its handler made (ErrNoResult).
-// Only an operator can fix that, so the reconciler remembers the marker and stops retrying.
+// Only an operator can fix that, so the reconciler remembers the fact and stops retrying.
 func outboxMessagesLostFact(rec store.Record) recordFactHash {
 	return hashRecordFact("unsent", rec.Key, rec.Attention.At, "")
 }

@@ -20,13 +20,17 @@ import (
 // A Reconciler resolves the unknown outcomes of an operation, of all its tenants. [Join] makes one for several
 // operations. It is safe for concurrent use.
 //
-// It looks up only the records that its own queue or service (its client's ReconcileGroup) has claimed, because another
-// group may pay at another provider.
+// It looks up only the records that its own group (its client's ReconcileGroup: a broker queue or a service) has
+// claimed, because another group may pay at another provider.
 // For every group, it publishes unsent outbox messages, and puts the records of dead workers on the attention list: the
 // store's index of records that wait for a lookup, a redelivery or an operator. It finds its work by polling that list
 // and the list of unsent messages, and by slowly scanning the table.
 //
-// Any number of reconcilers may share a table. Each of them keeps these invariants:
+// Any number of reconcilers may share a table. Those with the same group, operations and settings elect one leader to
+// poll and scan, so each group has its own leader. A record in the store, the checkpoint, holds that leader's lease and
+// how far it has read.
+//
+// Every reconciler, leader or not, keeps these invariants:
 //
 //   - It runs a lookup only once a request in flight would show at the provider (the maxLatency of [Lookup]), and only
 //     for a record that it has reserved with a write.
@@ -37,8 +41,8 @@ import (
 type Reconciler struct {
 	opaqueLookupIfDueFunc // lets a consumer call lookupIfDue
 
-	// operationReconcilers are sorted by operation, so that every process names the checkpoint alike.
-	// There is at least one.
+	// operationReconcilers are sorted by operation, because the checkpoint's key is a hash of them in this order.
+	// Unsorted, processes that pass them to Join in different orders would each elect a leader. There is at least one.
 	operationReconcilers []*operationReconciler
 }
 
@@ -53,7 +57,7 @@ type opaqueLookupIfDueFunc = engine.Opaque[engine.LookupIfDueFunc]
 // It still lists operations with expired leases for operators, and sends unsent messages.
 //
 // A reconciler with lookup functions needs a client with a ReconcileGroup: see [dedupe.Config]. Use the client of the
-// calls or routes that it serves. To reconcile a consumer's queue,
+// calls or routes that it serves. To reconcile a consumer's broker queue,
 // give a client the reconcile group that "claimonce inspect" shows.
 func New(client *dedupe.Client, operation string, recovery dedupe.Recovery, cfg Config) (*Reconciler, error) {
 	cfg = cfg.withDefaults()
@@ -114,8 +118,8 @@ func storesDiffer(a, b store.Store) bool {
 	return reflect.TypeOf(a) != reflect.TypeOf(b) || reflect.ValueOf(a).Comparable() && a != b
 }
 
-func newReconciler(resolvers ...*operationReconciler) *Reconciler {
-	r := &Reconciler{operationReconcilers: resolvers}
+func newReconciler(operations ...*operationReconciler) *Reconciler {
+	r := &Reconciler{operationReconcilers: operations}
 	r.opaqueLookupIfDueFunc = *engine.WrapOpaque[opaqueLookupIfDueFunc](engine.LookupIfDueFunc(func(ctx context.Context,
 		rec store.Record,
 	) bool {
@@ -132,8 +136,9 @@ func newReconciler(resolvers ...*operationReconciler) *Reconciler {
 func (r *Reconciler) Run(ctx context.Context) error {
 	workCtx, end := detachedctx.WithGracePeriod(ctx, r.firstOperationReconciler().tuning.LookupDrainTimeout)
 	defer end()
+	// A pass is one reading of the lists, or one scan of the table.
 	d := &passCoordinator{Reconciler: r, checkpoint: newCheckpoint(r)}
-	drain := d.startQueueWorkers(ctx, workCtx)
+	drain := d.startDelayQueueWorkers(ctx, workCtx)
 	d.run(ctx, workCtx)
 	drain()
 	return nil
@@ -144,7 +149,7 @@ func (r *Reconciler) Run(ctx context.Context) error {
 //
 // Give ctx a deadline, because the scan of a large table takes hours. RunOnce starts nothing in the last third of its
 // time, and running out of time is no error. The next call goes on from a checkpoint in the store, in any process, and
-// scans faster to make up for the time in between. While another process holds the checkpoint's lease, RunOnce only
+// scans faster to make up for the time in between. While another process is the leader, RunOnce only
 // reads the lists.
 //
 // The error says what was not read or saved. It wraps [dedupe.ErrMisconfigured] if the store cannot list records.
@@ -160,7 +165,7 @@ func (r *Reconciler) RunOnce(ctx context.Context) error {
 
 	d := &passCoordinator{Reconciler: r, checkpoint: newCheckpoint(r), isRunOnce: true}
 	d.deadline, _ = starting.Deadline()
-	drain := d.startQueueWorkers(starting, workCtx)
+	drain := d.startDelayQueueWorkers(starting, workCtx)
 	err := d.runOnce(starting, workCtx)
 	drain()
 	if err == nil && errors.Is(ctx.Err(), context.Canceled) {
@@ -172,8 +177,8 @@ func (r *Reconciler) RunOnce(ctx context.Context) error {
 	return nil
 }
 
-// Enqueue tells the reconciler about an unknown outcome or an expired lease,
-// so that it need not wait for the attention list.
+// Enqueue tells the reconciler about an unknown outcome or a worker's expired lease, so that it need not wait for the
+// attention list. The key goes into an in-memory delay queue, which this process serves even if it is not the leader.
 // It never blocks, and repeated calls cost nothing.
 func (r *Reconciler) Enqueue(key dedupe.Key) {
 	if res := r.reconcilerForOperation(key.Operation); res != nil {
@@ -182,7 +187,8 @@ func (r *Reconciler) Enqueue(key dedupe.Key) {
 }
 
 // NextLookupAt returns the earliest time for the next lookup of an unknown record: after the maximum latency, and after
-// the last reconciler's lease. The time is on the engine's clock. It ignores [Config].MaxLookups.
+// the previous lookup's reservation of that record has ended. The time is on the engine's clock.
+// It ignores [Config].MaxLookups.
 func (r *Reconciler) NextLookupAt(rec store.Record) time.Time {
 	return cmp.Or(r.reconcilerForOperation(rec.Key.Operation), r.firstOperationReconciler()).nextLookupAt(rec)
 }
@@ -205,7 +211,7 @@ func (r *Reconciler) Check(ctx context.Context) error {
 	return errors.Join(listErr, scanErr)
 }
 
-// firstOperationReconciler returns the resolver whose store and settings are used for the work that joined operations
+// firstOperationReconciler returns the one whose store and settings are used for the work that joined operations
 // share: polling the lists and scanning the table.
 func (r *Reconciler) firstOperationReconciler() *operationReconciler {
 	return r.operationReconcilers[0]
@@ -221,8 +227,8 @@ func (r *Reconciler) reconcilerForOperation(operation string) *operationReconcil
 	return nil
 }
 
-// pollInterval returns the time between two polls of the attention list and the list of unsent messages. Processes
-// elect one leader to poll and scan, and the leader's lease is measured in this interval too.
+// pollInterval returns the time between two polls of the attention list and the list of unsent messages. The length
+// of the leader's lease is derived from it.
 func (r *Reconciler) pollInterval() time.Duration {
 	return r.firstOperationReconciler().tuning.AttentionPollInterval
 }

@@ -227,8 +227,7 @@ func (c *statementComparer) matchStepToLines(
 // run, because under some recoveries the first step begins without a write.
 func expectedEffectIfUnrecorded(rec *store.Record) expectedStepOutcome {
 	switch {
-	// The latest attempt has no outcome, or an earlier one may have had an unconfirmed effect
-	// (MayHaveUnrecordedEffect).
+	// The latest attempt has no outcome, or an earlier one may have had an unconfirmed effect.
 	case rec.State == store.StateInProgress, rec.State == store.StateUnknown, rec.MayHaveUnrecordedEffect():
 		return effectUnknown
 	case rec.State == store.StateCompleted && len(rec.Steps) == 0:

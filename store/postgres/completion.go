@@ -78,7 +78,7 @@ const setIdleTimeoutSQL = `SELECT set_config('idle_in_transaction_session_timeou
 func (h *handlerTx) commit(
 	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
 ) (recordQueryResult, error) {
-	if err := pgtable.Query(ctx, h.tx, setIdleTimeoutSQL, nil, new(string)); err != nil {
+	if err := pgtable.ScanRow(ctx, h.tx, setIdleTimeoutSQL, nil, new(string)); err != nil {
 		return recordQueryResult{}, err
 	}
 	a, err := h.store.compareAndSwap(ctx, h.tx, key, expect, next)

@@ -71,7 +71,7 @@ func (s *Store) Size(ctx context.Context) (size store.TableSize, err error) {
 		// The live count starts at 0 after a crash, a restore or a failover. That of the last ANALYZE survives.
 		const statement = `SELECT greatest(pg_stat_get_live_tuples(oid), reltuples::bigint)
 			FROM pg_class WHERE oid = $1::text::regclass`
-		err = pgtable.Query(ctx, s.table.Reader(), statement, []any{name}, &size.Records)
+		err = pgtable.ScanRow(ctx, s.table.Reader(), statement, []any{name}, &size.Records)
 	}
 	return size, wrapError("size", err)
 }

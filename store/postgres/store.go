@@ -79,7 +79,7 @@ func (s *Store) checkWritable(ctx context.Context) error {
 		return err
 	}
 	var problems string
-	if err := pgtable.Query(ctx, s.table.Reader(), selectProblems, []any{name}, &problems); err != nil {
+	if err := pgtable.ScanRow(ctx, s.table.Reader(), selectProblems, []any{name}, &problems); err != nil {
 		return err
 	}
 	if problems != "" {
@@ -92,7 +92,7 @@ func (s *Store) checkWritable(ctx context.Context) error {
 func (s *Store) Describe() store.Capabilities {
 	return store.Capabilities{
 		Name: "PostgreSQL", List: s.List, Check: s.Check, ClockSkew: s.clockSkew.Estimate, Size: s.Size,
-		InheritLogger: inheritedlog.SetTargetFunc(s.log),
+		InheritLogger: inheritedlog.TargetSetter(s.log),
 	}
 }
 

@@ -212,7 +212,7 @@ func (h *callHistory) possibleUnackedWrites(ops []porcupine.Operation) (tries []
 		a, _ := op.Output.(callResult)
 		_, shown := h.firstSeen[c.next.revision]
 		// A swap that ended in a conflict may have been stored by an earlier try, and then replaced. But replacing a
-		// record that never expires takes its revision. So if no call saw that revision, it was never stored.
+		// record that never expires needs its revision. So if no call saw that revision, it was never stored.
 		neverStored := (a.kind == resultConflict || a.kind == resultConflictThenRead) && !shown && c.next.expires == 0
 		if h.p.harness.RetriesCalls && c.isSwap && !neverStored {
 			tries = append(tries, c)

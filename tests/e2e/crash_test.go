@@ -290,7 +290,7 @@ func TestCloudRandomFaults(t *testing.T) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				const keys = 30
-				w := &workertest.FlakyHandler{Rand: workertest.NewSeededRand(seed)}
+				w := &workertest.RandomlyFailingHandler{Rand: workertest.NewSeededRand(seed)}
 				h.Handle = w.Handle
 				h.Config.Workers = 4
 				h.Config.DrainTimeout, h.Config.Dedupe.MaxAttempts = 5*time.Second, 1000

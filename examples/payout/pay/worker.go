@@ -55,15 +55,15 @@ func (s *Service) Worker(source queue.Source, records store.Store) consumer.Conf
 
 func (s *Service) orderTransfer(ctx context.Context, key string, o Order) (id string, err error) {
 	// ReadOnly tells the step that these database calls are safe to repeat, and are not the payment.
-	if err := s.confirmOrder(provider.ReadOnly(ctx), o); err != nil {
+	if err := s.checkOrderPayable(provider.ReadOnly(ctx), o); err != nil {
 		return "", err
 	}
 	return s.Bank.Transfer(ctx, key, o)
 }
 
-// confirmOrder rejects a try that the table shows as ended. Otherwise an operator who retries a declined order would
-// pay a customer who has already used PayAgain.
-func (s *Service) confirmOrder(ctx context.Context, o Order) error {
+// checkOrderPayable rejects a try that the table shows as ended. Otherwise an operator who retries a declined order
+// would pay a customer who has already used PayAgain.
+func (s *Service) checkOrderPayable(ctx context.Context, o Order) error {
 	if consumer.KeyFromContext(ctx) != o.Key() { // A copy under another key has its own record, and would pay too.
 		return dedupe.Permanent(errWrongKey)
 	}

@@ -45,8 +45,8 @@ func HistoryOf(rec store.Record) OperationHistory {
 	return h
 }
 
-// maxStepListBytes is the maximum size of the names in [OperationHistory].CompletedSteps. SQS cuts a dead letter's
-// detail after 500 bytes. Those must also hold the record's reason, and the warning that follows the list.
+// maxStepListBytes is the maximum size of the names in [OperationHistory].CompletedSteps. A dead letter's detail is cut
+// to [maxDetailBytes]. Those must also hold the record's reason, and the warning that follows the list.
 const maxStepListBytes = 100
 
 func formatCompletedSteps(steps []store.Step) string {

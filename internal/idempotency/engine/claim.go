@@ -104,7 +104,7 @@ func (eng *Engine) Claim(ctx context.Context, req ClaimRequest) (c ClaimResult, 
 		c.Operation.tokens = tried.tokens
 		// This is an HTTP request. If its handler redirects, the record must accept the same request at another URL.
 		if req.role == store.RoleAccept {
-			c.Operation.digestWithoutURL = req.methodAndBodyDigest
+			c.Operation.methodAndBodyDigest = req.methodAndBodyDigest
 		}
 	case w.Outcome == outcome.KeyReuse:
 		c.storedFingerprint = w.Next.Fingerprint

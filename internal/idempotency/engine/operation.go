@@ -35,14 +35,14 @@ import (
 //   - Once ended is set, no step begins, and no message or transaction joins the completion.
 type Operation struct {
 	// These fields do not change once the handler has started.
-	engine           *Engine
-	key              store.Key
-	owner            string
-	messageID        string
-	digestWithoutURL func(*store.Record) string // hashes an HTTP request, to recognize it after a redirect
-	claimedRecord    *store.Record              // the record at the time of the claim
-	claimedAt        time.Time
-	stepWriteTimeout time.Duration // see SetStepWriteTimeout
+	engine              *Engine
+	key                 store.Key
+	owner               string
+	messageID           string
+	methodAndBodyDigest func(*store.Record) string // hashes an HTTP request, to recognize it after a redirect
+	claimedRecord       *store.Record              // the record at the time of the claim
+	claimedAt           time.Time
+	stepWriteTimeout    time.Duration // see SetStepWriteTimeout
 
 	lease       leaseDeadline
 	activeSteps atomic.Int32 // calls of Step that have not returned

@@ -121,8 +121,8 @@ func (op *Operation) outcomeEvent(res *store.Result, herr error, misconfig *Misc
 	}
 	// An HTTP handler responded with 307 or 308, so the same key will come to another URL. The record needs a hash of
 	// the request without its URL, or it would reject that as key reuse.
-	if op.digestWithoutURL != nil && errors.Is(herr, sentinel.ErrRedirected) {
-		release.DigestWithoutURL = op.digestWithoutURL(op.claimedRecord)
+	if op.methodAndBodyDigest != nil && errors.Is(herr, sentinel.ErrRedirected) {
+		release.MethodAndBodyDigest = op.methodAndBodyDigest(op.claimedRecord)
 	}
 	return release
 }

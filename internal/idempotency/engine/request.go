@@ -138,7 +138,7 @@ func (r ClaimRequest) claimEventFunc(claim rules.Event, policy *RecoveryPolicy) 
 		}
 		// An earlier attempt responded with 307 or 308, so this may be the same HTTP request at its new URL.
 		if rec.RedirectedTo != "" {
-			with.DigestWithoutURL = r.methodAndBodyDigest(rec)
+			with.MethodAndBodyDigest = r.methodAndBodyDigest(rec)
 		}
 		scheme := payloadhash.SchemeOf(rec.Fingerprint)
 		// A record has no fingerprint to compare if it is absent, or if an operator has imported only its key.

@@ -135,7 +135,7 @@ func TestAllowRetryAfterAttemptsWithoutEffectGivesANewKey(t *testing.T) {
 		}
 		rec, err := triage.ApplyOverride(t.Context(), client, s.Record, override)
 		if err != nil || rec.MayHaveUnrecordedEffect() {
-			t.Errorf("%v: got %v and MayHaveEffect %t, want retryable and false",
+			t.Errorf("%v: got %v and MayHaveUnrecordedEffect %t, want retryable and false",
 				mode, err, rec.MayHaveUnrecordedEffect())
 		}
 		if retried, _ := attemptWith(t, client, nil, "pay"); retried == first {

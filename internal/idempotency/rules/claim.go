@@ -202,7 +202,7 @@ func (m *stateMachine) isSameRequest(e Claim) bool {
 	// only queued the work for a consumer.
 	to := m.rec.RedirectedTo
 	return m.rec.Role == e.Role && (e.matchesFingerprint(m.rec.Fingerprint) ||
-		to != "" && (e.matchesFingerprint(to) || to == e.DigestWithoutURL))
+		to != "" && (e.matchesFingerprint(to) || to == e.MethodAndBodyDigest))
 }
 
 func (c Claim) matchesFingerprint(fingerprint string) bool {

@@ -163,7 +163,7 @@ func TestRedirectRules(t *testing.T) {
 	limits := startState{}.rules()
 	claim := func(body, address string) rules.Claim {
 		return rules.Claim{
-			Owner: body + address, Fingerprint: body + address, DigestWithoutURL: body,
+			Owner: body + address, Fingerprint: body + address, MethodAndBodyDigest: body,
 			Role: store.RoleAccept, Mode: store.Rerun,
 		}
 	}
@@ -177,7 +177,7 @@ func TestRedirectRules(t *testing.T) {
 		}{
 			{claim("ann", "/old"), outcome.Claimed, ""},
 			{claim("ann", "/new"), outcome.KeyReuse, ""},
-			{rules.ReleaseClaim{Owner: "ann/old", Cause: cause, DigestWithoutURL: "ann"}, outcome.Applied, "ann"},
+			{rules.ReleaseClaim{Owner: "ann/old", Cause: cause, MethodAndBodyDigest: "ann"}, outcome.Applied, "ann"},
 			{claim("bob", "/new"), outcome.KeyReuse, "ann"},
 			{claim("ann", "/old"), outcome.Claimed, "ann"}, // A retry overtakes the redirected request.
 			{claim("ann", "/new"), outcome.InProgress, "ann"},

@@ -29,18 +29,19 @@ type Claim struct {
 	// Fingerprint hashes the request, to detect a key that is reused for a different one. EquivalentFingerprints holds
 	// its hashes under older settings, so that a duplicate still matches after those have changed.
 	EquivalentFingerprints []string
-	// DigestWithoutURL is the digest of an HTTP request's method and body alone. It recognizes a client that follows a
-	// redirect, and so sends the same key to another URL.
-	DigestWithoutURL string
-	RecoveryName     string // such as "Lookup"; only for display
-	Mode             store.RecoveryMode
-	Transactional    bool
-	HandlerKind      store.HandlerKind // whether all effects are in steps, which a deploy may change between attempts
-	IsJob            bool              // the handler is a consumer.Job, which cannot have steps
-	ReconcileGroup   string            // the caller's queue, topic or service, whose lookups fit the record
-	Trace            string            // see [store.Lease].Trace
-	MessageID        string            // the broker's id; tells a redrive from the message that used up the attempts
-	Labels           map[string]string // nil keeps those of an earlier claim
+	// MethodAndBodyDigest is the digest of an HTTP request's method and body alone. It recognizes a client that follows
+	// a redirect, and so sends the same key to another URL.
+	MethodAndBodyDigest string
+	RecoveryName        string // such as "Lookup"; only for display
+	Mode                store.RecoveryMode
+	Transactional       bool
+	// HandlerKind says whether all effects are in steps, which a deploy may change between attempts.
+	HandlerKind    store.HandlerKind
+	IsJob          bool              // the handler is a consumer.Job, which cannot have steps
+	ReconcileGroup string            // the caller's queue, topic or service, whose lookups fit the record
+	Trace          string            // see [store.Lease].Trace
+	MessageID      string            // the broker's id; tells a redrive from the message that used up the attempts
+	Labels         map[string]string // nil keeps those of an earlier claim
 	// StepReliesOnKey says that the caller relies on the provider to deduplicate the record's interrupted step by its
 	// key, although it has lookup functions.
 	// A caller with a [Rules].DownstreamKeyTTL relies on every key.
@@ -133,8 +134,9 @@ type ReleaseClaim struct {
 	SkippedAllSteps bool
 	Delay           time.Duration // the requested delay before redelivery
 	StepOutcomes    []store.Step
-	// DigestWithoutURL is set if the HTTP middleware sent the client to another address with the same key: see [Claim].
-	DigestWithoutURL string
+	// MethodAndBodyDigest is set if the HTTP middleware sent the client to another address with the same key:
+	// see [Claim].
+	MethodAndBodyDigest string
 	// For CauseWithdrawn, Claim is the claim that may still be in flight.
 	// ExpectedRevision is the revision that it expects, or "" if it expects no record.
 	Claim            *Claim

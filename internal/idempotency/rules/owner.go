@@ -248,9 +248,9 @@ func (m *stateMachine) releaseClaim(e ReleaseClaim) Decision {
 	if e.GivesUp && isRepeatableJob(next) {
 		return m.terminateJob(next, e.Reason, e.GivesUp)
 	}
-	// DigestWithoutURL is set if an HTTP handler responded with 307 or 308. The client will send the same key to
+	// MethodAndBodyDigest is set if an HTTP handler responded with 307 or 308. The client will send the same key to
 	// another URL, which would look like key reuse. Store this hash of method and body, so that its claim is accepted.
-	next.RedirectedTo = cmp.Or(e.DigestWithoutURL, next.RedirectedTo)
+	next.RedirectedTo = cmp.Or(e.MethodAndBodyDigest, next.RedirectedTo)
 	// This HTTP request has had no effect, and is not flagged for operators. Its client gets the error, and no message
 	// is waiting, so there is nothing for an operator to do.
 	if isHTTPWithoutEffect(next) {

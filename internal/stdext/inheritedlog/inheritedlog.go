@@ -20,9 +20,9 @@ func SetTarget(late, target *slog.Logger) {
 	}
 }
 
-// SetTargetFunc returns a function that calls [SetTarget] on late. An adapter offers it as InheritLogger in its
+// TargetSetter returns a function that calls [SetTarget] on late. An adapter offers it as InheritLogger in its
 // capabilities, and the consumer calls it with its own logger.
-func SetTargetFunc(late *slog.Logger) func(*slog.Logger) {
+func TargetSetter(late *slog.Logger) func(*slog.Logger) {
 	return func(target *slog.Logger) { SetTarget(late, target) }
 }
 

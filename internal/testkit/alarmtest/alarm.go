@@ -17,8 +17,8 @@ type Alarm struct {
 	Description string
 	Actions     string // the text of alarm_actions, such as "var.alarm_actions"
 
-	Queries    map[string]MetricQuery // by their ids; an alarm without an expression has exactly one
-	Expression string                 // metric math over the ids
+	Queries    map[string]MetricStatistic // by their ids; an alarm without an expression has exactly one
+	Expression string                     // metric math over the ids
 	Period     time.Duration
 
 	EvaluationPeriods int    // N
@@ -28,8 +28,8 @@ type Alarm struct {
 	MissingData       string // "breaching" or "notBreaching"
 }
 
-// A MetricQuery reads one statistic of one metric.
-type MetricQuery struct {
+// A MetricStatistic reads one statistic of one metric.
+type MetricStatistic struct {
 	Metric    string // the name; that of a dead-letter queue begins with [DeadLetters]
 	Statistic string
 }

@@ -41,7 +41,8 @@ func TestMissingDataCountsAsAWSDocuments(t *testing.T) {
 		publish(m, "A", c.minutes)
 		for missing, want := range map[string]bool{"breaching": c.ifBreaching, "notBreaching": c.ifNotBreaching} {
 			a := alarmtest.Alarm{
-				Queries: map[string]alarmtest.MetricQuery{"a": {Metric: "A", Statistic: "Sum"}}, Period: time.Minute,
+				Queries:           map[string]alarmtest.MetricStatistic{"a": {Metric: "A", Statistic: "Sum"}},
+				Period:            time.Minute,
 				EvaluationPeriods: 3, DatapointsToAlarm: c.toAlarm,
 				Comparison: "GreaterThanThreshold", MissingData: missing,
 			}
@@ -66,7 +67,7 @@ func TestMetricMathTakesAMissingValueForZeroOnlyBesideARealOne(t *testing.T) {
 		"IF(one > 0 AND one < 1, 1, 0)": false,
 	} {
 		a := alarmtest.Alarm{
-			Queries: map[string]alarmtest.MetricQuery{
+			Queries: map[string]alarmtest.MetricStatistic{
 				"one": {Metric: "One", Statistic: "Sum"}, "none": {Metric: "None", Statistic: "Sum"},
 			},
 			Expression: expression, Period: time.Minute, EvaluationPeriods: 1,

@@ -94,7 +94,7 @@ func (p terraformAlarmParser) parseAlarm(b *hclBlock) Alarm {
 	a := Alarm{
 		Description:       b.arguments["alarm_description"],
 		Actions:           b.arguments["alarm_actions"],
-		Queries:           map[string]MetricQuery{},
+		Queries:           map[string]MetricStatistic{},
 		EvaluationPeriods: int(p.numberArgument(b, "evaluation_periods")),
 		DatapointsToAlarm: int(p.numberArgument(b, "datapoints_to_alarm")),
 		Comparison:        p.stringArgument(b, "comparison_operator"),
@@ -119,7 +119,7 @@ func (p terraformAlarmParser) parseAlarm(b *hclBlock) Alarm {
 }
 
 func (p terraformAlarmParser) addQuery(a *Alarm, id string, b *hclBlock) {
-	q := MetricQuery{
+	q := MetricStatistic{
 		Metric:    p.stringArgument(b, "metric_name"),
 		Statistic: cmp.Or(p.stringArgument(b, "statistic"), p.stringArgument(b, "stat")),
 	}

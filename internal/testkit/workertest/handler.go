@@ -103,14 +103,14 @@ func (o *ProviderWithOutage) PaidAndFailedCounts() (paid, unavailable int) {
 // In the usual five seconds all tries may fail, and the next worker would rightly repeat the work.
 const LongStopTimeout = time.Minute
 
-// A FlakyHandler counts the effects of a handler that fails at random.
-type FlakyHandler struct {
+// A RandomlyFailingHandler counts the effects of a handler that fails at random.
+type RandomlyFailingHandler struct {
 	Rand    *SeededRand
 	Effects fakebank.Provider // A payment's reference is its operation's id.
 }
 
 // Handle takes a random time. It may fail or panic before its effect.
-func (h *FlakyHandler) Handle(ctx context.Context, op *dedupe.Operation, _ OrderPayload) (string, error) {
+func (h *RandomlyFailingHandler) Handle(ctx context.Context, op *dedupe.Operation, _ OrderPayload) (string, error) {
 	if err := SleepContext(ctx, h.Rand.DurationBelow(15*time.Second)); err != nil {
 		return "", err // nothing has happened yet
 	}

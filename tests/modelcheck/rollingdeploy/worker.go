@@ -47,7 +47,7 @@ func (m *model) deliver(s worldState, v uint8) {
 			return
 		}
 		// A handler without steps cannot skip a step that may have paid, so this claim could pay again.
-		if !m.Versions[v].Handler.HasSteps() && hasStartedSteps(&m.entries[s.record].Record) {
+		if !m.Versions[v].Handler.HasSteps() && hasDoneOrInterruptedStep(&m.entries[s.record].Record) {
 			did.brokenInvariant = NoStepBypassed
 		}
 		next.owner = claimOwnerState{phase: running, version: v}
@@ -80,14 +80,14 @@ func (m *model) acceptedRiskOf(s worldState, v Version) AcceptedRisk {
 		return 0
 	case v.Recovery.NeedsSteps(): // SameKey and the lookups protect only a payment inside a step.
 		return StepsMissing
-	case trusted && hasStartedSteps(&m.entries[s.record].Record):
+	case trusted && hasDoneOrInterruptedStep(&m.entries[s.record].Record):
 		return StepsRemoved
 	}
 	return 0
 }
 
-// hasStartedSteps reports whether an operation that is not completed has a step that took effect, or may have.
-func hasStartedSteps(rec *store.Record) bool {
+// hasDoneOrInterruptedStep reports whether an operation that is not completed has a step that took effect, or may have.
+func hasDoneOrInterruptedStep(rec *store.Record) bool {
 	_, interrupted := rec.InterruptedStep()
 	return interrupted || rec.Partial()
 }

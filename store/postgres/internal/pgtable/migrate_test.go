@@ -143,7 +143,7 @@ func TestWorkersWriteWhileAMigrationWaitsForALongTransaction(t *testing.T) {
 		var migration sync.WaitGroup
 		migration.Go(func() { migrate(t, pool, release(i+2), added) })
 		awaitBlockedBy(t, pool, long)
-		if err := pgtable.Query(t.Context(), pool, insertNote, nil, new(int)); err != nil {
+		if err := pgtable.ScanRow(t.Context(), pool, insertNote, nil, new(int)); err != nil {
 			t.Errorf("%s: %v", added, err)
 		}
 		if err := long.Commit(t.Context()); err != nil {

@@ -94,7 +94,7 @@ const selectCatalog = `SELECT json_build_object(
 
 // ReadCatalog describes a table.
 func ReadCatalog(ctx context.Context, db Querier, table string) (found CatalogTable, err error) {
-	err = Query(ctx, db, selectCatalog, []any{table}, &found)
+	err = ScanRow(ctx, db, selectCatalog, []any{table}, &found)
 	return found, err
 }
 

@@ -43,7 +43,7 @@ func (t *Table) FullName(ctx context.Context) (string, error) {
 	}
 	if t.fullName.Load() == nil {
 		var name string
-		if err := Query(ctx, t.Reader(), selectFullName, []any{t.Name}, &name); err != nil {
+		if err := ScanRow(ctx, t.Reader(), selectFullName, []any{t.Name}, &name); err != nil {
 			return "", err
 		}
 		t.fullName.CompareAndSwap(nil, &name)
@@ -57,15 +57,15 @@ func (t *Table) QualifyTableName(ctx context.Context, statement string) (string,
 	return strings.ReplaceAll(statement, t.Name, name), err
 }
 
-// Query is [Query] for a statement that names the table. On the pool, a SELECT goes through [Table.Read], which avoids
-// stale rows from the old primary after a switchover.
+// Query is [ScanRow] for a statement that names the table. On the pool, a SELECT goes through [Table.Read], which
+// avoids stale rows from the old primary after a switchover.
 func (t *Table) Query(ctx context.Context, db Querier, statement string, args []any, into ...any) error {
 	if db == t.Pool && strings.HasPrefix(statement, "SELECT") {
 		db = t.Reader()
 	}
 	statement, err := t.QualifyTableName(ctx, statement)
 	if err == nil {
-		err = Query(ctx, db, statement, args, into...)
+		err = ScanRow(ctx, db, statement, args, into...)
 	}
 	t.ResetIfReadOnly(err)
 	return err
@@ -79,8 +79,8 @@ type Querier interface {
 	QueryRow(ctx context.Context, statement string, args ...any) pgx.Row
 }
 
-// Query runs a statement that returns one row.
-func Query(ctx context.Context, db Querier, statement string, args []any, into ...any) error {
+// ScanRow runs a statement that returns one row.
+func ScanRow(ctx context.Context, db Querier, statement string, args []any, into ...any) error {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	autocommit := false

@@ -8,7 +8,7 @@ import (
 )
 
 // This file checks the functions and operands of a DynamoDB expression while the emulator parses it. The messages are
-// DynamoDB's own. Each error is recorded with a rank, which decides the one to report if there are several.
+// DynamoDB's own. Each error is recorded with a priority, which decides the one to report if there are several.
 
 // Names of the condition functions.
 const (

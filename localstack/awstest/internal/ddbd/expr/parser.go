@@ -19,7 +19,7 @@ const (
 	maxPathDepth  = attr.MaxDepth
 )
 
-// errorPriority orders errors. If an expression has several, the service reports the one with the lowest rank.
+// errorPriority orders errors. If an expression has several, the service reports the one with the lowest value.
 type errorPriority uint8
 
 const (

@@ -43,7 +43,7 @@ type operationReconciler struct {
 	// needs an operator urgently.
 	atLeastOnce bool
 
-	// Each of these guards itself. The resolver has no lock of its own, and holds none during a call.
+	// Each of these guards itself. The struct has no lock of its own, and holds none during a call.
 	queue           *delayQueue
 	seenFacts       seenFactSet   // saves loading a record at each poll, such as one that it cannot resolve
 	reportedFacts   seenFactSet   // records reported as given up or unusable
