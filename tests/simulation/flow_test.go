@@ -267,6 +267,12 @@ func pastFailures() map[string]plan {
 			lead: 30 * time.Millisecond, lasts: 30 * time.Second, restarts: 1,
 			troubles: []trouble{{kind: down, backlog: 3, byStore: true}},
 		},
+		// Each success let a message that is always unavailable retry, and its Retry-After held up the next new one.
+		"40381239": {
+			receives: 5, heavy: true, processes: 1, workers: 1, work: 50 * time.Millisecond, lasts: 2 * time.Minute,
+			storeDown: 241503 * time.Millisecond,
+			troubles:  []trouble{{kind: flaky, backlog: 126, badRun: 20, halfBad: 15, retryAfter: time.Minute}},
+		},
 		// A partition with messages that are always unavailable stayed paused, although the source had memory again.
 		"paused": {
 			over: overKafka, heavy: true, processes: 1, workers: 64, work: 2 * time.Second, lasts: 2 * time.Minute,

@@ -199,7 +199,12 @@ func (s *Scheduler) recordUnavailable(e *Entry, r RunResult, now time.Time) {
 	}
 	// The pause may be meant for this message alone, so the scope slows down and does not stop.
 	if r.RetryAfter > 0 {
-		c.firstTries.applyRetryAfter(r.RetryAfter, now)
+		// A message that fails while others succeed does not slow new ones. Otherwise each success would let one such
+		// retry start, and its pause would hold up the next new message. If the provider does limit the whole scope,
+		// that message gets a Retry-After of its own.
+		if !e.failingAlone {
+			c.firstTries.applyRetryAfter(r.RetryAfter, now)
+		}
 		c.retries.applyRetryAfter(r.RetryAfter, now)
 		// Keep the message on this worker, because another would not know of the Retry-After.
 		e.extendHoldTime(now.Add(r.RetryAfter))
