@@ -271,7 +271,7 @@ func pastFailures() map[string]plan {
 		"40381239": {
 			receives: 5, heavy: true, processes: 1, workers: 1, work: 50 * time.Millisecond, lasts: 2 * time.Minute,
 			storeDown: 241503 * time.Millisecond,
-			troubles:  []trouble{{kind: flaky, backlog: 126, badRun: 20, halfBad: 15, retryAfter: time.Minute}},
+			troubles:  []trouble{{kind: flaky, backlog: 300, badRun: 30, retryAfter: time.Minute}},
 		},
 		// A partition with messages that are always unavailable stayed paused, although the source had memory again.
 		"paused": {

@@ -199,9 +199,9 @@ func (s *Scheduler) recordUnavailable(e *Entry, r RunResult, now time.Time) {
 	}
 	// The pause may be meant for this message alone, so the scope slows down and does not stop.
 	if r.RetryAfter > 0 {
-		// A message that fails while others succeed does not slow new ones. Otherwise each success would let one such
+		// A retry that fails after others succeeded slows only the retries. Otherwise each success would let one such
 		// retry start, and its pause would hold up the next new message. If the provider does limit the whole scope,
-		// that message gets a Retry-After of its own.
+		// the next new message gets a Retry-After of its own.
 		if !e.failingAlone {
 			c.firstTries.applyRetryAfter(r.RetryAfter, now)
 		}
