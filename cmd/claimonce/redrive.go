@@ -277,7 +277,7 @@ func newDeadLetterJSON(l triage.DeadLetter, opts triage.RedriveOptions) deadLett
 	switch {
 	case l.RecordUnreadable:
 		v.State = "unreadable"
-	case l.StaysForLookup && v.Precondition != "":
+	case l.StaysForLookup() && v.Precondition != "":
 		// The outcome is unknown, and ReconcileGroup names the workers that should look it up, by default after their
 		// queue. The precondition is that the destination's worker asks the same provider, or it could pay twice.
 		v.Explanation = "it waits for the lookup function of “" + l.Record.Recovery.ReconcileGroup + "”; " +

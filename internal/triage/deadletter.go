@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -51,9 +52,6 @@ type DeadLetter struct {
 	// Only [Client.ReceiveDeadLetters] sets it.
 	// Show it wherever an operator confirms the redrive.
 	Precondition string
-	// StaysForLookup means that Outcome is RedriveInvalid because the record waits for a lookup function, and not
-	// because the worker rejected the message. [ConsequenceLookup] then says what a redrive does.
-	StaysForLookup bool
 
 	// NoEffect means that the worker rejected the message before any run. The operator then gets no warning. A second
 	// operator's approval is not waived, because somebody may have sent the request again under a new key.
@@ -72,6 +70,12 @@ type DeadLetter struct {
 
 // NeedsWarning reports whether an operator must be told that a redrive can take effect twice.
 func (l DeadLetter) NeedsWarning() bool { return l.CanPayAgain && !l.NoEffect }
+
+// StaysForLookup reports whether Outcome is RedriveInvalid because the record waits for a lookup function, and not
+// because the worker rejected the message. [ConsequenceLookup] then says what a redrive does.
+func (l DeadLetter) StaysForLookup() bool {
+	return strings.HasPrefix(l.Explanation, explainAwaitedLookup(l.Record)) // Warnings may follow.
+}
 
 // LacksOperationName reports whether the dead letter's operation is not known. No record was read for it.
 func (l DeadLetter) LacksOperationName() bool { return l.Record.Key.Operation == "" }
@@ -98,7 +102,6 @@ func (c *Client) PreviewRedrive(ctx context.Context, s DeadLetterFilter, m *queu
 	default:
 		l.CanPayAgain = redriveCanPayAgain(l.Record, now)
 		l.Outcome, l.Explanation = l.predictRedriveOutcome(locator, now)
-		l.StaysForLookup = l.Explanation == explainAwaitedLookup(l.Record)
 		l.NoEffect = l.hadNoEffect(locator, now)
 	}
 	if l.Record.Partial() {

@@ -335,8 +335,8 @@ func TestARejectedMessageDoesNotStayForALookup(t *testing.T) {
 		} {
 			m := &queue.Message{DeadLetterReason: reason, Identity: dlqmeta.IdentityOf(p.key, "").String()}
 			got := must(p.client.PreviewRedrive(t.Context(), triage.DeadLetterFilter{}, m))
-			if got.Outcome != triage.RedriveInvalid || got.StaysForLookup != want {
-				t.Errorf("%s: got %t with %q, want %t", reason, got.StaysForLookup, got.Explanation, want)
+			if got.Outcome != triage.RedriveInvalid || got.StaysForLookup() != want {
+				t.Errorf("%s: got %t with %q, want %t", reason, got.StaysForLookup(), got.Explanation, want)
 			}
 		}
 	})

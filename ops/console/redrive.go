@@ -99,7 +99,7 @@ func (c *Console) planRedrive(req authorizedRequest, dlq *receivedDLQBatch) (act
 func (c *Console) addRedriveToForm(f *actionConfirmationForm, user User, dlq *receivedDLQBatch, l deadLetter) {
 	row := plannedRowAction{RowID: l.RowID, Before: l.Record, Consequence: l.Explanation}
 	row.execute = func(ctx context.Context, by triage.Actor) rowActionResult { return c.redriveOne(ctx, dlq, l, by) }
-	if l.StaysForLookup && l.Precondition != "" {
+	if l.StaysForLookup() && l.Precondition != "" {
 		row.Consequence = triage.ConsequenceLookup + l.TombstoneWarning()
 	}
 	if l.Destination != dlq.batch.Destination { // There are several topics.
