@@ -81,7 +81,7 @@ func deadLetterSettlement(reason, detail string) queue.Settlement {
 
 // deadLetterRecordIdentity tells the command line and the console where a dead letter's record is,
 // so that they need none of the worker's settings.
-func (j *deliveryJob) deadLetterRecordIdentity(settlement queue.Settlement) string {
+func (j *deliveryJob) deadLetterRecordIdentity() string {
 	key := j.Event.Key
 	if j.invalid != nil && j.invalid.Reason == deadletter.MalformedKey { // The worker used no key.
 		key.ID = ""
@@ -89,8 +89,6 @@ func (j *deliveryJob) deadLetterRecordIdentity(settlement queue.Settlement) stri
 	// A producer could forge an identity. So it has a hash of the claim's owner token, which producers never see.
 	id := dlqmeta.IdentityOf(key, j.leaseOwner)
 	id.CreatedAt = j.createdAt.UTC()
-	// A retry that only adds null fields is rejected as key reuse, but the tools must not advise a new key for it.
-	id.OnlyNullsAdded = settlement.Detail == dlqmeta.OnlyNullsAddedAdvice
 	// RunDeadline lets the tools warn that a worker would reject the redriven message as too old.
 	// Any text in AcceptOlderThanWindow turns that age check off.
 	if !j.createdAt.IsZero() && j.route.cfg.AcceptOlderThanWindow == "" {

@@ -317,19 +317,3 @@ func TestBadItemInTheMiddleOfALoopSoonReachesAnOperator(t *testing.T) {
 		})
 	}
 }
-
-// A deploy fixes a missing lookup function, and every message may have that fault.
-// Before any effect, nobody needs to hurry.
-func TestRejectedIterationThatMayBeAMisconfigurationCostsNoAttempt(t *testing.T) {
-	t.Parallel()
-	for effects, steps := range map[string][]string{"a": {"refund=a", "tip/b=b"}, "": {"pay/b c=b"}} {
-		atSite(t, func(t *testing.T, s *site) {
-			s.send()
-			cfg := consumer.Config{Recovery: lookupAll(s.bank), Handler: stepsOf(s.bank.withReference, steps...)}
-			for range 2 { // The fault stops the first worker.
-				s.runFor(3*time.Hour, cfg)
-			}
-			s.want(effects, "retryable")
-		})
-	}
-}

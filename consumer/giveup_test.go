@@ -171,10 +171,9 @@ func TestAttemptThatAStopInterruptsIsNotTheLast(t *testing.T) {
 
 func TestMisconfigurationGivesNothingUp(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		h.UseLookup(workertest.FixedLookup(false, nil))
 		h.Config.Dedupe.MaxAttempts = 1
-		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-			_, err := dedupe.Step(ctx, op, "book", func(context.Context, string) (string, error) { return "", nil })
+		h.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
+			_, err := sending("no sender", dedupe.NotCommitted)(ctx, op, o)
 			if consumer.IsLastAttempt(ctx, err) {
 				t.Error("got the last attempt, although it is not counted")
 			}

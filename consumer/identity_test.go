@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,7 +14,6 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
-	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -273,41 +273,33 @@ func TestAWorkerNeverMergesTenantsByDefault(t *testing.T) {
 	}
 }
 
-func TestKeyReuseSaysIfOnlyNullsWereAdded(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct {
-		first, retry string
-		onlyNulls    bool
-	}{
-		{`{"amount":1}`, `{"amount":1,"note":null}`, true},
-		{`{"amount":1}`, `{"a":null,"amount": 1,"b":null}`, true},
-		{`{"amount":1,"old":null}`, `{"amount":1,"old":null,"note":null}`, true},
-		{
-			`{"amount":1,"lines":[{"id":9007199254740993},null]}`,
-			`{"amount":1,"lines":[{"id":9007199254740993,"note":null},null]}`, true,
-		},
-		{`{"amount":1}`, `{"amount":2,"note":null}`, false},
-		{`{"amount":1}`, `{"amount":1,"note":""}`, false},
-		{`{"amount":1,"note":"gift"}`, `{"amount":1,"note":null}`, false},
-		{`{"amount":1,"id":9007199254740992}`, `{"amount":1,"id":9007199254740993,"note":null}`, false},
-	} {
-		inBubble(t, func(t *testing.T, h *harness) {
-			retry := message("k", c.retry)
-			retry.ID = "retry"
-			h.Queue.Send(message("k", c.first))
-			h.RunWorkerFor(time.Second)
-			h.Queue.Send(retry)
-			h.RunWorkerFor(time.Second)
-			h.WantRuns("k", 1)
-			d := h.WantDeadLetter("retry", deadletter.KeyReuse)
-			if strings.Contains(d.Detail, "only adds null fields") != c.onlyNulls {
-				t.Errorf("%s after %s: got %q, want nulls named: %t", c.retry, c.first, d.Detail, c.onlyNulls)
-			}
-			if dlqmeta.ParseIdentity(d.Identity).OnlyNullsAdded != c.onlyNulls {
-				t.Errorf("%s after %s: got %s, want nulls named: %t", c.retry, c.first, d.Identity, c.onlyNulls)
-			}
-		})
-	}
+// Whoever can repeat a key must not be able to exhaust a worker with it. The test is not parallel, because it counts
+// the allocations of the whole process.
+func TestKeyReuseCostsNoMoreThanARun(t *testing.T) {
+	body := `{"amount":2,"a":null,"b":null,"x":[` + strings.Repeat(`{"":{"":{"":0}}},`, 2000) + `0]}`
+	inBubble(t, func(t *testing.T, h *harness) {
+		h.Queue.Send(message("used", `{"amount":1}`))
+		h.RunWorkerFor(time.Second)
+		sent := 0
+		allocations := func(key func() string) float64 {
+			return testing.AllocsPerRun(1, func() {
+				sent++
+				m := message(key(), body)
+				m.ID = strconv.Itoa(sent)
+				h.Queue.Send(m)
+				h.RunWorkerFor(time.Second)
+			})
+		}
+		run := allocations(func() string { return "new-" + strconv.Itoa(sent) })
+		rejection := allocations(func() string { return "used" })
+		if rejection > 2*run {
+			t.Errorf("got %v allocations for a reused key, want no more than about the %v of a run", rejection, run)
+		}
+		// A new key for a retry that only adds a null field would repeat the effect.
+		if got := h.WantDeadLetter(strconv.Itoa(sent), deadletter.KeyReuse).Detail; !strings.Contains(got, "null") {
+			t.Errorf("got %q, want advice about null fields", got)
+		}
+	})
 }
 
 func TestMalformedTimeSaysWhatIsWrong(t *testing.T) {

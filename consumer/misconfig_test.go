@@ -3,6 +3,7 @@ package consumer_test
 import (
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -33,16 +34,6 @@ func sending(to string, wrap func(error) error) workertest.Handler {
 }
 
 func asText(err error) error { return fmt.Errorf("sending: %v", err) }
-
-// byAmount runs bad for the amount 0, and a step with a lookup function for any other.
-func byAmount(bad workertest.Handler) workertest.Handler {
-	return func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
-		if o.Amount == 0 {
-			return bad(ctx, op, o)
-		}
-		return inSteps("pay")(ctx, op, o)
-	}
-}
 
 // rejectingSender rejects every message, as it would a destination that cannot exist.
 type rejectingSender struct{ store.Sender }
@@ -82,39 +73,22 @@ func (h *harness) wantNoAttempt(id string) {
 	}
 }
 
-func TestMisconfigurationInAHandlerStopsTheWorkerAndCostsNoAttempt(t *testing.T) {
+func TestMissingSettingStopsTheWorkerAndCostsNoAttempt(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		handler workertest.Handler
-		sender  store.Sender
-		says    string
-	}{
-		"no lookup function":   {inSteps("charge"), nil, "has no lookup function"},
-		"invalid name":         {inSteps("pay now"), nil, "name the step"},
-		"no sender":            {sending("q", asText), nil, "Config.Sender"},
-		"no sender, Permanent": {sending("q", dedupe.Permanent), nil, "Config.Sender"},
-		"no destination":       {sending("", asText), rejectingSender{}, "no destination"},
-		"wrong destination":    {sending("q", asText), rejectingSender{}, "no such queue"},
-		"rejected transaction": {joining, nil, "no such table"},
-		"a step twice":         {inSteps("pay", "pay"), nil, "has already ended"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			inBubble(t, func(t *testing.T, h *harness) {
-				h.UseLookup(workertest.FixedLookup(false, nil))
-				h.Handle, h.Config.Dedupe.Sender, h.Config.Dedupe.MaxAttempts = c.handler, c.sender, 1
-				h.Queue.Send(message("k", `{}`))
-				wantMisconfigured(t, h.restart(time.Hour), c.says)
-				h.WantRuns("k", 1)
-				h.wantNoAttempt("k")
+	for _, wrap := range []func(error) error{asText, dedupe.Permanent} {
+		inBubble(t, func(t *testing.T, h *harness) {
+			h.Handle, h.Config.Dedupe.MaxAttempts = sending("q", wrap), 1
+			h.Queue.Send(message("k", `{}`))
+			wantMisconfigured(t, h.restart(time.Hour), "Config.Sender")
+			h.WantRuns("k", 1)
+			h.wantNoAttempt("k")
 
-				h.Handle = inSteps("pay")
-				if err := h.restart(time.Minute); err != nil {
-					t.Fatal(err)
-				}
-				h.WantState("k", store.StateCompleted)
-				h.WantQueueEmpty()
-			})
+			h.Handle = inSteps("pay")
+			if err := h.restart(time.Minute); err != nil {
+				t.Fatal(err)
+			}
+			h.WantState("k", store.StateCompleted)
+			h.WantQueueEmpty()
 		})
 	}
 }
@@ -139,49 +113,37 @@ func TestMissingSettingStopsEveryWorkerAfterItsDrain(t *testing.T) {
 	})
 }
 
-func TestBadMessageStopsOneWorkerAtMostAndEndsAsADeadLetter(t *testing.T) {
+// A handler may build a step's name, a destination or a transaction from its message. So a rejected call may be the
+// fault of one customer's text, even if it is the first message that a new worker sees.
+func TestRejectedCallIsAFailedAttemptAndStopsNoWorker(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(t *testing.T, h *harness) {
-		h.Handle = byAmount(inSteps("from the body"))
-		h.Queue.Send(message("bad", `{}`))
-		wantMisconfigured(t, h.restart(time.Hour), "name the step")
-		if err := h.restart(23 * time.Hour); err != nil || h.RunCount("bad") > 70 {
-			t.Errorf("got %v after %d runs, want a worker that goes on, and few deliveries", err, h.RunCount("bad"))
-		}
-		h.wantNoAttempt("bad")
-		if err := h.restart(3 * time.Hour); err != nil {
-			t.Fatal(err)
-		}
-		h.WantDeadLetter("m-bad", deadletter.Exhausted)
-	})
-}
-
-func TestBadMessageStopsNoWorkerWhoseHandlerHasSucceeded(t *testing.T) {
-	t.Parallel()
-	inBubble(t, func(t *testing.T, h *harness) {
-		h.Handle = byAmount(inSteps("from the body"))
-		h.Queue.Send(message("good", `{"amount":1}`))
-		time.AfterFunc(time.Minute, func() { h.Queue.Send(message("bad", `{}`)) })
-		if err := h.restart(time.Hour); err != nil {
-			t.Error(err)
-		}
-		h.wantNoAttempt("bad")
-	})
-}
-
-func TestErrorsThatAreTheMessagesOwnStopNoWorker(t *testing.T) {
-	t.Parallel()
-	for reason, handler := range map[string]workertest.Handler{
-		deadletter.Exhausted: workertest.HandlerFailingWith(missing("table of another client")),
-		deadletter.Failed:    sending("q", dedupe.Permanent),
+	foreign := dedupe.NotCommitted(missing("table of another client"))
+	for says, c := range map[string]struct {
+		handler workertest.Handler
+		reason  string
+	}{
+		"has no lookup function": {inSteps("charge"), deadletter.Exhausted},
+		"and no space":           {inSteps("pay/line 1"), deadletter.Exhausted},
+		"has already ended":      {inSteps("pay", "pay"), deadletter.Exhausted},
+		"no destination":         {sending("", asText), deadletter.Exhausted},
+		"no such queue":          {sending("q", dedupe.Permanent), deadletter.Failed},
+		"no such table":          {joining, deadletter.Exhausted},
+		"another client":         {workertest.HandlerFailingWith(foreign), deadletter.Exhausted},
 	} {
-		inBubble(t, func(t *testing.T, h *harness) {
-			h.Handle, h.Config.Dedupe.Sender = handler, rejectingSender{}
-			h.Queue.Send(message("k", `{}`))
-			if err := h.restart(time.Hour); err != nil {
-				t.Error(err)
-			}
-			h.WantDeadLetter("m-k", reason)
+		t.Run(says, func(t *testing.T) {
+			t.Parallel()
+			inBubble(t, func(t *testing.T, h *harness) {
+				h.UseLookup(workertest.FixedLookup(false, nil))
+				h.Handle, h.Config.Dedupe.Sender, h.Config.Dedupe.MaxAttempts = c.handler, rejectingSender{}, 1
+				h.Queue.Send(message("k", `{}`))
+				if err := h.restart(time.Hour); err != nil {
+					t.Fatal(err)
+				}
+				h.WantRuns("k", 1)
+				if got := h.WantDeadLetter("m-k", c.reason).Detail; !strings.Contains(got, says) {
+					t.Errorf("got %q, want the cause", got)
+				}
+			})
 		})
 	}
 }

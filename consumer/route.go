@@ -6,7 +6,6 @@ import (
 	"errors"
 	"log/slog"
 	"reflect"
-	"sync/atomic"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -96,16 +95,13 @@ func overrideIfSet[T any](setting *T, with T) {
 func isZero[T any](v T) bool { return reflect.ValueOf(&v).Elem().IsZero() }
 
 // A route is one operation of a consumer, with all that its messages need. A consumer without Routes has one.
-// After New, only hasSucceeded changes, and how long the engine keeps records: that can depend on a topic's retention,
-// which the startup check reads.
+// After New, only the engine's window changes: it can depend on a topic's retention, which the startup check reads.
 type route struct {
 	cfg        Config // with its defaults, and without Routes
 	log        *slog.Logger
 	engine     *engine.Engine
 	tuning     engine.Timeouts
 	maxWorkers int // of its handlers; 0 means no limit of its own
-
-	hasSucceeded atomic.Bool // Its handler has succeeded in this process.
 
 	reconciler *reconcile.Reconciler // finds and counts the records that need attention, under every recovery
 	hasLookups bool                  // The reconciler also asks the provider.

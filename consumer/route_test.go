@@ -340,9 +340,7 @@ func TestOutageOfOneRouteIsNoOthers(t *testing.T) {
 
 func TestMisconfigurationOfOneRouteStopsTheWorkerAlthoughAnotherWorks(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
-		refund := &s.cfg.Routes[refundRoute]
-		refund.Handler = consumer.JSON(inSteps("charge"))
-		refund.Recovery = reconcile.Lookup(time.Second, reconcile.Step("pay", workertest.FixedLookup(false, nil)))
+		s.cfg.Routes[refundRoute].Handler = consumer.JSON(sending("no sender", asText))
 		s.ask("mail", "k")
 		w := s.start(s.cfg)
 		elapse(time.Second)

@@ -383,25 +383,6 @@ func TestAnOldLetterGoesBackOnlyWhileItHasARecord(t *testing.T) {
 	})
 }
 
-func TestRedriveSaysIfARetryOnlyAddsNulls(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		s := openShop(h)
-		s.change = func(cfg *consumer.Config) {
-			cfg.Handler = consumer.JSON(func(context.Context, *dedupe.Operation, any) (string, error) {
-				return "paid", nil
-			})
-		}
-		for _, body := range []string{`{"cents":1}`, `{"cents":1,"note":null}`, `{"cents":2}`} {
-			h.does("send --queue refunds order-1 "+body, 0)
-			s.work(time.Minute)
-		}
-		out := h.does("redrive -o refund --queue refunds", 0)
-		if strings.Count(out, "only adds null fields") != 1 || strings.Count(out, "claimonce terminate") != 1 {
-			t.Errorf("got %s, want one dead letter with each advice", out)
-		}
-	})
-}
-
 // A long detail of a dead letter is cut, and the record's reason comes first in it.
 func TestTheLetterOfALongLoopKeepsItsWarningAndItsIdentity(t *testing.T) {
 	basetest.SkipIfShort(t)

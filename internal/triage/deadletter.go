@@ -152,10 +152,6 @@ func (l DeadLetter) predictRedriveOutcome(
 		rules.IsRequestTooOld(&rec, locator.RunDeadline, now):
 		// The message is so old that the record of an earlier run may have expired, so the worker refuses to run it.
 		return RedriveInvalid, "it is older than the window: " + dlqmeta.RedriveAdvice(deadletter.OlderThanWindow)
-	case reason == deadletter.KeyReuse && rec.Fingerprint != "" && locator.OnlyNullsAdded:
-		// The body differs from the key's first request (whose digest is Fingerprint) only by added null fields. It
-		// needs its own advice, because sending it under a new key would repeat the effect.
-		return RedriveInvalid, dlqmeta.OnlyNullsAddedAdvice
 	case l.isKafkaTombstone() && (reason == deadletter.MissingKey || reason == deadletter.MalformedBody):
 		// The worker has rejected the tombstone. Hint is the Kafka source's advice on how to accept one.
 		return RedriveInvalid, l.Message.Hint + "; then redrive with --invalid"

@@ -25,11 +25,6 @@ func Reasons() []string {
 	}
 }
 
-// OnlyNullsAddedAdvice explains the key reuse of a producer that has gained an optional field between two tries.
-const OnlyNullsAddedAdvice = "it only adds null fields to the key's first request, " +
-	"so a new key would repeat its effect; send it again without them, under the same key; " +
-	"see docs/troubleshooting.md#retry-adds-null-fields"
-
 // RedriveAdvice says what to do before a dead letter is redriven, and what happens then.
 // It does not know the record. If a step has completed, follow the advice in the dead letter itself.
 //
@@ -84,7 +79,7 @@ func RedriveAdvice(reason string) string {
 
 // keyReuseAdvice lets a corrected request have a new key only once the first request is terminated. That holds even if
 // the first has failed: an operator could otherwise still retry it, and both would take effect.
-const keyReuseAdvice = "a retry keeps its key and body (see Fingerprint.Volatile); " +
+const keyReuseAdvice = "a retry keeps its key and body, with no new null field (see Fingerprint.Volatile); " +
 	"an unrelated request gets a new key; " +
 	"a correction gets one only after claimonce terminate without --verified (heed its warning); " +
 	"delete this message if you resend it"

@@ -28,9 +28,6 @@ type RecordIdentity struct {
 	RunDeadline time.Time `json:"run_by,omitzero"`
 	// OwnerHash is a digest of the record's owner token, which is random and which no producer sees.
 	OwnerHash string `json:"seal,omitempty"`
-	// OnlyNullsAdded says that the message was rejected as key reuse, but differs from the key's first request only by
-	// added null fields. Tools use it only to choose their advice: a new key would repeat the effect.
-	OnlyNullsAdded bool `json:"only_nulls,omitempty"`
 	// MessageIDs are the message's ids that may have a record, oldest first. They matter only if the broker's message
 	// id serves as the idempotency key, because each copy of a message gets a new id.
 	MessageIDs []string `json:"message_ids,omitempty"`

@@ -38,8 +38,7 @@ type ClaimResult struct {
 
 	// roleDiffers says that another kind of caller (role) made the record: a worker, an HTTP route or a producer. They
 	// must not share one, or a worker would skip a request that a route has only queued.
-	roleDiffers       bool
-	storedFingerprint string // the fingerprint that Record hides after key reuse
+	roleDiffers bool
 }
 
 // maxClaimTries is how often a claim whose response was lost is repeated before the engine gives up and releases it.
@@ -107,7 +106,6 @@ func (eng *Engine) Claim(ctx context.Context, req ClaimRequest) (c ClaimResult, 
 			c.Operation.methodAndBodyDigest = req.methodAndBodyDigest
 		}
 	case w.Outcome == outcome.KeyReuse:
-		c.storedFingerprint = w.Next.Fingerprint
 		c.roleDiffers = w.Next.Role != req.role
 		w.Next = redactForKeyReuse(w.Next)
 	// Another version of the handler has begun provider calls that this one might repeat, as in a rolling deploy.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
@@ -125,26 +124,9 @@ func CheckResultStorage(ctx context.Context, storage ResultStorage) error {
 	return nil
 }
 
-// A MisconfiguredCall is a handler's call into claimonce, such as outbox.Send, that was rejected with
-// [store.ErrMisconfigured], in an attempt that then failed. If a consumer releases such an attempt, it does not count
-// toward MaxAttempts, so that a bad deploy does not dead-letter every message. Unless Certain is set, that holds only
-// for misconfigGracePeriod. Only errors passed to [Operation.RememberMisconfig] earn that exemption, not an
-// ErrMisconfigured that the handler got elsewhere. Nor does a step that conflicts with an earlier attempt's steps: that
-// concerns one record, which should use up its attempts and reach an operator.
-type MisconfiguredCall struct {
-	Err error
-	// Certain says that the settings alone are the cause. Otherwise the handler may have built a step's name or a
-	// destination from a bad message.
-	Certain bool
-	// Age is the time from the operation's first attempt to this one. It is 0 in the first.
-	Age time.Duration
-}
-
-// misconfigGracePeriod limits how long a suspected misconfiguration doesn't count as an attempt.
-// The cause may be a bad message instead, which must reach an operator.
-const misconfigGracePeriod = 24 * time.Hour
-
-// Misconfigured returns an error that matches [store.ErrMisconfigured], for a setting that fails every message.
+// Misconfigured returns an error that matches [store.ErrMisconfigured], for a setting that fails a handler's call
+// whatever its arguments are. Such an error stops a consumer, and its attempt does not count. So never use it for an
+// argument, such as a step's name: the handler may have built that from a customer's text.
 func Misconfigured(why string) error { return &configError{why} }
 
 type configError struct{ reason string }
@@ -153,9 +135,10 @@ func (e *configError) Error() string { return store.ErrMisconfigured.Error() + "
 
 func (e *configError) Is(target error) bool { return target == store.ErrMisconfigured }
 
-// RememberMisconfig remembers err as the attempt's [MisconfiguredCall] if it matches [store.ErrMisconfigured].
-// It returns err.
-// Pass it the error of a call that the handler has made, such as outbox.Send.
+// RememberMisconfig remembers err as the attempt's [RunResult].Misconfig, if it wraps an error of [Misconfigured].
+// It returns err. Pass it the error of a call that the handler has made, such as outbox.Send.
+//
+// The handler's own error would not do, because it may hide this one, or wrap that of another client.
 func (op *Operation) RememberMisconfig(err error) error {
 	op.mu.Lock()
 	defer op.mu.Unlock()
@@ -163,33 +146,18 @@ func (op *Operation) RememberMisconfig(err error) error {
 }
 
 func (op *Operation) trackMisconfigLocked(err error) error {
-	if !errors.Is(err, store.ErrMisconfigured) {
-		return err
-	}
-	_, certain := errors.AsType[*configError](err)
-	if op.misconfig == nil || certain {
-		age := op.claimedRecord.Lease.ClaimedAt.Sub(op.claimedRecord.Retry.FirstAttemptAt)
-		op.misconfig = &MisconfiguredCall{Err: err, Certain: certain, Age: age}
+	if _, ok := errors.AsType[*configError](err); ok {
+		op.misconfig = err
 	}
 	return err
 }
 
-// detectMisconfig decides whether a misconfiguration has failed the attempt. If so, it returns the details.
-// It also returns the error that counts as the handler's.
-func (op *Operation) detectMisconfig(herr error, c FinishOptions) (*MisconfiguredCall, error) {
+// misconfigOf returns the misconfiguration that has failed the attempt, or nil. herr is the handler's error.
+func (op *Operation) misconfigOf(herr error, c FinishOptions) error {
+	if herr == nil || !c.DetectMisconfig {
+		return nil
+	}
 	op.mu.Lock()
-	f := op.misconfig
-	op.mu.Unlock()
-	// Only a caller that acts on misconfigurations, such as a consumer, sets DetectMisconfig.
-	if f == nil || herr == nil || !c.DetectMisconfig {
-		return nil, herr
-	}
-	switch v, _ := classifyError(herr); {
-	case f.Certain && v == classPermanent: // The operation can succeed once the settings are right.
-		return f, f.Err
-	// A mere suspicion does not overrule an error that the handler has marked as Permanent.
-	case f.Certain, v != classPermanent && f.Age < misconfigGracePeriod:
-		return f, herr
-	}
-	return nil, herr
+	defer op.mu.Unlock()
+	return op.misconfig
 }

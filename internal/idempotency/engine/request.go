@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/json"
@@ -254,66 +253,4 @@ func LabelsMethodOf[T any]() func(T) map[string]string {
 		}
 		return any(v).(labelled).Labels()
 	}
-}
-
-// maxNullFields limits the digests that one rejected request can cost.
-const maxNullFields = 16
-
-// DiffersOnlyByNulls reports whether r, which was rejected as key reuse,
-// only adds null members to the key's first request.
-// That happens if a producer gains an optional field between two tries. The request is still rejected, but the operator
-// is warned that resending it under a new key would repeat its effect. A record keeps no body, so they could not find
-// that out themselves.
-//
-// It tries the body without all its nulls, and without the nulls of each single name. So it misses a request that adds
-// two names to a body that already had a null.
-func (c *ClaimResult) DiffersOnlyByNulls(r ClaimRequest) bool {
-	decoder := json.NewDecoder(bytes.NewReader(r.body))
-	decoder.UseNumber() // A float would change long numbers.
-	var value any
-	if decoder.Decode(&value) != nil {
-		return false
-	}
-	matchesWithout := func(drop func(name string) bool) bool {
-		body, err := json.Marshal(withoutNulls(value, drop))
-		if err != nil {
-			return false
-		}
-		r.body = body
-		digest, err := r.digestWithScheme(payloadhash.SchemeOf(c.storedFingerprint))
-		return err == nil && digest == c.storedFingerprint
-	}
-	seen := map[string]bool{}
-	collectAndDrop := func(name string) bool {
-		seen[name] = true
-		return true
-	}
-	if matchesWithout(collectAndDrop) {
-		return len(seen) > 0 // Raw bytes can differ in their spelling alone.
-	}
-	names := slices.Sorted(maps.Keys(seen))
-	return slices.ContainsFunc(names[:min(len(names), maxNullFields)], func(added string) bool {
-		return matchesWithout(func(name string) bool { return name == added })
-	})
-}
-
-// withoutNulls copies a decoded JSON value. It leaves out the null members for whose names drop returns true.
-func withoutNulls(value any, drop func(name string) bool) any {
-	switch v := value.(type) {
-	case map[string]any:
-		members := make(map[string]any, len(v))
-		for name, member := range v {
-			if member != nil || !drop(name) {
-				members[name] = withoutNulls(member, drop)
-			}
-		}
-		return members
-	case []any:
-		elements := make([]any, len(v))
-		for i, element := range v {
-			elements[i] = withoutNulls(element, drop)
-		}
-		return elements
-	}
-	return value
 }

@@ -275,7 +275,7 @@ func (op *Operation) CompleteInTx(join func(store.Store, store.Transaction) (sto
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	if err := op.checkAmendableLocked(); err != nil {
-		return op.trackMisconfigLocked(op.wrapError("transaction", err))
+		return op.wrapError("transaction", err)
 	}
 	records, err := op.engine.TransactionStore()
 	if err != nil {

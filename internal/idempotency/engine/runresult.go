@@ -31,9 +31,9 @@ type RunResult struct {
 	// NotifyErr is the error of the callback that the handler has passed to [GiveUp] to announce that it stops
 	// retrying, typically to the customer.
 	NotifyErr error
-	// Misconfig is set if a misconfiguration may have failed the attempt. If the claim was released for a retry, the
-	// attempt did not count toward MaxAttempts.
-	Misconfig *MisconfiguredCall
+	// Misconfig is the error of [Misconfigured] that has failed the attempt, or nil. If the claim was released for a
+	// retry, the attempt did not count toward MaxAttempts.
+	Misconfig error
 	// Err says why no outcome was recorded. Neither ack nor nack the message then: the Recovery handles it like a
 	// crash.
 	Err error

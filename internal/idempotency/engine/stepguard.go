@@ -36,9 +36,6 @@ func (op *Operation) acquireStepGuard(ctx context.Context, name string) (seen []
 	}
 	if why := op.stepMisuseReasonLocked(name); why != "" {
 		s.abortErr = op.wrapError("step", &apiMisuseError{why})
-		if !op.isBadLoopItemLocked(name) {
-			s.abortErr = op.trackMisconfigLocked(s.abortErr)
-		}
 		op.logger().ErrorContext(ctx, "a step was rejected", "err", s.abortErr)
 		return nil, s.abortErr
 	}
@@ -81,14 +78,6 @@ func (op *Operation) lacksLookup(step string) bool {
 	}
 	_, ok := lookups.CoversStep(op.key.Operation, step)
 	return !ok
-}
-
-// isBadLoopItemLocked reports whether a rejected iteration is the fault of this message, such as two items with one id,
-// after an earlier step may have moved money. Other rejections are misconfigurations, which use up no attempts because
-// a deploy can fix them. No deploy fixes a message, so its attempts must run out, which alerts an operator within
-// hours.
-func (op *Operation) isBadLoopItemLocked(step string) bool {
-	return strings.Contains(step, rules.LoopItemSeparator) && len(op.steps.ended) > 0 && !op.lacksLookup(step)
 }
 
 // loopItemID returns the id in the name of an iteration, or "".
