@@ -56,7 +56,6 @@
 //
 // # Optional packages
 //
-//   - consumer/canary detects attributes lost in transit. Every consumer handles its test messages.
 //   - consumer/ratelimit slows down tenants that create too many keys.
 //   - ops/telemetry turns [Event] and [Health] into metrics and traces.
 //

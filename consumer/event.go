@@ -30,7 +30,6 @@ type Event struct {
 	TooOld       bool // Its record may have expired by now, but AcceptOlderThanWindow let it pass.
 	RateLimited  bool // TenantLimiter delayed it.
 	Ignored      bool // It asks for no work, as KeyFunc or the source said.
-	Canary       bool // It was a test message of package canary.
 	OutboxFailed bool // Its outbox messages could not be sent, or the sending could not be recorded.
 	OutboxSent   int  // the number of outbox messages that were sent
 }

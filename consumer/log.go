@@ -72,7 +72,6 @@ func (c *Consumer) logSummary(ctx context.Context) {
 
 func (j *deliveryJob) countInLogSummary(ctx context.Context) {
 	switch e, s := &j.Event, &j.c.summary; {
-	case e.Canary: // A test message is no work of the application.
 	case e.Ignored:
 		s.ignored.Add(1)
 	case e.Disposition == queue.Acked && e.Declined: // The handler succeeded, but the provider rejected its last call.

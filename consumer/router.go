@@ -19,9 +19,8 @@ import (
 // from the attribute Operation-Name, and picks that type's route: the operation with its handler. It never guesses: a
 // message that it cannot place runs no handler, and is never acked.
 type router struct {
-	key        KeySource
-	byType     map[string]*route // The types are encoded as key encodes a message's.
-	operations []string          // of Config.Routes
+	key    KeySource
+	byType map[string]*route // The types are encoded as key encodes a message's.
 }
 
 // newRouter needs one route for each of cfg.Routes, or a single one.
@@ -42,7 +41,6 @@ func newRouter(cfg Config, routes []*route) (r router, p configcheck.Problems) {
 	p.AddIf(r.key.useMessageID, "RoutingKey cannot be the message's id; "+
 		"name the attribute or field that holds its type")
 	for i, route := range cfg.Routes {
-		r.operations = append(r.operations, route.Operation)
 		types := route.Types
 		if len(types) == 0 {
 			types = []string{route.Operation}
@@ -99,24 +97,6 @@ func (r *router) onlyRoute() *route {
 		}
 	}
 	return r.byType[""]
-}
-
-// routesByOperationName reports whether the type comes from the attribute Operation-Name alone. Only then can the
-// command line and the console tell a message's operation, because they don't have the worker's RoutingKey.
-func (r *router) routesByOperationName() bool {
-	return len(r.key.attributes) == 1 && strings.EqualFold(r.key.attributes[0], queue.DefaultOperationAttribute)
-}
-
-// operationsByType returns the operation of each value of Operation-Name, or nil if the type comes from elsewhere.
-func (r *router) operationsByType() map[string]string {
-	if !r.routesByOperationName() {
-		return nil
-	}
-	types := map[string]string{}
-	for name, to := range r.byType {
-		types[name] = to.cfg.Operation
-	}
-	return types
 }
 
 // unreadableTypeError wraps an error of RoutingKey, and keeps its dead-letter reason if it has one. Such an error may

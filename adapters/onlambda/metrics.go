@@ -75,7 +75,7 @@ func (c cloudWatchEmitter) emitBatch(events []consumer.Event, firstReceives map[
 	counts := map[string]*batchOutcomeCounts{}
 	for _, e := range events {
 		operation := e.Key.Operation
-		if e.Canary || !slices.Contains(c.operations, operation) {
+		if !slices.Contains(c.operations, operation) {
 			continue
 		}
 		if counts[operation] == nil {

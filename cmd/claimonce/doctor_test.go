@@ -358,32 +358,6 @@ func TestDoctorPrintsAReadableReport(t *testing.T) {
 	})
 }
 
-// A canary shows whether key, tenant and time arrive at a worker that runs, and that none does.
-func TestDoctorChecksTheRealPath(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		s := openShop(h)
-		sendCanary := func(flags, says string) {
-			t.Helper()
-			_, out, errs := s.run("doctor -o refund --queue refunds --canary 1m --json " + flags)
-			if !strings.Contains(out, says) {
-				t.Errorf("got %s%s, want it to say %q", out, errs, says)
-			}
-		}
-		sendCanary("", "no worker has recorded")
-		over := make(chan struct{})
-		go func() {
-			defer close(over)
-			s.work(5 * time.Minute)
-		}()
-		sendCanary("", "arrived at a worker as they were sent")
-		sendCanary("--tenant-attribute Tenant", "not all arrived") // this worker does not take it from there
-		<-over
-		if len(s.runs) != 0 {
-			t.Errorf("handlers ran for %v", s.runs)
-		}
-	})
-}
-
 func TestSEC02_DoctorWantsRoomForTheReason(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		w := newWard(h)

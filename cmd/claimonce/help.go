@@ -19,7 +19,7 @@ var commonFlags = map[string][]string{
 	"compare":       {"operation", "from", "to", "paid", "declined"},
 	"complete-step": {"operation", "tenant", "step", "provider-id", "reason", "apply"},
 	"console":       {"decide", "operation", "queue"},
-	"doctor":        {"operation", "queue", "sample", "canary"},
+	"doctor":        {"operation", "queue", "sample"},
 	"estimate":      {"rate", "batch", "steps"},
 	"export":        {"operation", "from", "to", "result"},
 	"import":        {"operation", "tenant", "reason", "terminated", "apply"},

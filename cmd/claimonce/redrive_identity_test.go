@@ -215,12 +215,5 @@ func TestDoctorAcceptsAKeyInTheBody(t *testing.T) {
 		s := &shop{harness: h, queue: newWard(h).open(), change: fromTheBody, runs: map[string]int{}}
 		s.put(s.queue, order("a"))
 		s.wantSays("doctor --sample "+onSQS, "their keys were not checked")
-		over := make(chan struct{})
-		go func() {
-			defer close(over)
-			s.work(time.Minute)
-		}()
-		s.wantSays("doctor --canary 1m "+onSQS, "the canary arrived")
-		<-over
 	})
 }

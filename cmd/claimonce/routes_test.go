@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -183,25 +182,6 @@ func TestDoctorNamesTheOperationWhoseKeysAreDenied(t *testing.T) {
 		if got := findings(t, out); len(got) != 1 || !got[0].IsError ||
 			!strings.Contains(got[0].Problem, `keys of "mail"`) {
 			t.Errorf("got %+v, want one finding about the keys of mails", got)
-		}
-	})
-}
-
-func TestDoctorTellsWhichOperationsTheWorkerServes(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		s := &shop{harness: h, queue: newWard(h).open(), change: withMail, runs: map[string]int{}}
-		var worker sync.WaitGroup
-		defer worker.Wait()
-		worker.Go(func() { s.work(5 * time.Minute) })
-		s.wantSays("doctor --canary 1m -o mail "+onSQS, `"mail": the canary`, `"refund": the canary`,
-			`--operation "refund" --operation "mail" --type "order.refund=refund"`)
-		for flags, want := range map[string]string{
-			"-o invoice":                 `serves only ["refund" "mail"]`,
-			"--default-operation refund": "another operation's record",
-		} {
-			if out := s.does("doctor --canary 1m "+onSQS+" "+flags, exitFailed); !strings.Contains(out, want) {
-				t.Errorf("%s: got\n%s\nwant %q", flags, out, want)
-			}
 		}
 	})
 }

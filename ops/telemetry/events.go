@@ -65,8 +65,6 @@ func (t *Telemetry) recordDelivery(ctx context.Context, e consumer.Event) {
 // outcomeLabel returns the label for the claim's outcome.
 func outcomeLabel(e consumer.Event) string {
 	switch {
-	case e.Canary:
-		return "canary"
 	case e.Ignored:
 		return "ignored"
 	case e.Outcome == 0:

@@ -112,7 +112,6 @@ func tellAll(ctx context.Context, cfg consumer.Config) {
 			Reason: deadletter.Failed, Ran: true, OutboxSent: 1, RateLimited: true,
 		})
 	}
-	cfg.Observe(ctx, consumer.Event{Key: key, Canary: true, Disposition: queue.Acked})
 	cfg.Observe(ctx, consumer.Event{Key: key, Ignored: true, Disposition: queue.Acked})
 	for _, err := range []error{nil, context.DeadlineExceeded} {
 		cfg.Dedupe.Observe(ctx, dedupe.Transition{

@@ -71,7 +71,7 @@ func (d *deployment) worker(t *testing.T, operation, queue string) {
 	d.awaitRecord(t, dedupe.Key{Operation: operation, ID: "paid"}, `"state":"completed"`)
 	d.awaitRecord(t, dedupe.Key{Operation: operation, ID: "declined"}, `"state":"failed`)
 	d.awaitRecord(t, dedupe.Key{Operation: operation, ID: "lost"}, `"state":"completed"`)
-	d.claimonce(t, "operator", "doctor", "-o", operation, "--queue", queue, "--canary", "1m")
+	d.claimonce(t, "operator", "doctor", "-o", operation, "--queue", queue)
 	d.awaitCall(t, operation, "dynamodb:GetItem", "~region")
 	d.awaitCall(t, operation, "dynamodb:BatchWriteItem", auditTable)
 	d.awaitScan(t, operation)

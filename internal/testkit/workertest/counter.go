@@ -17,7 +17,7 @@ type EventCounter struct {
 
 // DeliveryOutcomeCounts are numbers of deliveries. A message that comes back is counted each time.
 type DeliveryOutcomeCounts struct {
-	Nacked, Ran, Panicked, Requeued, TooOld, RateLimited, Canaries, OutboxSent, OutboxFailed int
+	Nacked, Ran, Panicked, Requeued, TooOld, RateLimited, OutboxSent, OutboxFailed int
 
 	Outcomes              map[outcome.Outcome]int
 	DeadLettered, Invalid map[string]int // by reason
@@ -40,8 +40,7 @@ func (c *EventCounter) Counts() DeliveryOutcomeCounts {
 	for _, e := range c.events {
 		for sum, happened := range map[*int]bool{
 			&n.Nacked: e.Disposition == queue.Nacked, &n.Ran: e.Ran, &n.Panicked: e.Panicked, &n.TooOld: e.TooOld,
-			&n.Requeued: e.Requeued, &n.RateLimited: e.RateLimited, &n.Canaries: e.Canary,
-			&n.OutboxFailed: e.OutboxFailed,
+			&n.Requeued: e.Requeued, &n.RateLimited: e.RateLimited, &n.OutboxFailed: e.OutboxFailed,
 		} {
 			if happened {
 				*sum++

@@ -7,13 +7,10 @@ import (
 	"reflect"
 	"slices"
 	"sync"
-	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer/canary"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/broker/canarymsg"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -106,26 +103,6 @@ func (h *Harness) SendMany(prefix string, n int) {
 			h.Queue.Send(TenantMessage(prefix, key))
 		}
 	}
-}
-
-// NewCanaryMessage returns a canary for [Operation]: a probe message that checks a worker without running its handler.
-func NewCanaryMessage(t *testing.T, tenant string) *canary.Check {
-	t.Helper()
-	check, err := canary.New(Operation, tenant)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return check
-}
-
-// AwaitCanary polls the store for up to a minute for the worker's report on the canary.
-func AwaitCanary(t *testing.T, check *canary.Check, s store.Store) (canarymsg.ArrivalReport, error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	result, err := check.Await(ctx, s)
-	details, _ := result.(canarymsg.ArrivalReport)
-	return details, err
 }
 
 // A RecordingSender keeps its messages, and can be made to fail.

@@ -54,7 +54,7 @@ groups:
           )
             / sum by (job, claimonce_operation) (
               sum_over_time(claimonce:counter:delta{
-                counter="deliveries", claimonce_outcome!~"none|ignored|canary"
+                counter="deliveries", claimonce_outcome!~"none|ignored"
               }[15m])
             )
       - record: claimonce:in_progress:ratio_rate15m
@@ -64,7 +64,7 @@ groups:
           )
             / sum by (job, claimonce_operation) (
               sum_over_time(claimonce:counter:delta{
-                counter="deliveries", claimonce_outcome!~"none|ignored|canary"
+                counter="deliveries", claimonce_outcome!~"none|ignored"
               }[15m])
             )
       - record: claimonce:key_reuse:ratio_rate15m
@@ -74,7 +74,7 @@ groups:
           )
             / sum by (job, claimonce_operation) (
               sum_over_time(claimonce:counter:delta{
-                counter="deliveries", claimonce_outcome!~"none|ignored|canary"
+                counter="deliveries", claimonce_outcome!~"none|ignored"
               }[15m])
             )
       - record: claimonce:keys_missing:ratio_rate15m
@@ -85,7 +85,7 @@ groups:
             }[15m])
           )
             / sum by (job, claimonce_operation) (
-              sum_over_time(claimonce:counter:delta{counter="deliveries", claimonce_outcome!="canary"}[15m])
+              sum_over_time(claimonce:counter:delta{counter="deliveries"}[15m])
             )
 
   - name: claimonce-pages

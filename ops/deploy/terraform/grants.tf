@@ -6,7 +6,7 @@ locals {
   trail_keys = {
     for name, worker in var.workers : name => concat(
       [for operation in worker.operations : "*${length(operation)}:${operation}*"],
-      ["0:16:claimonce-canary*", "outcomes-*", "dropped"],
+      ["outcomes-*", "dropped"],
     )
   }
 

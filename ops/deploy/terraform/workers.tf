@@ -16,11 +16,11 @@ locals {
   leading_keys = {
     for name, worker in var.workers : name => concat(
       local.record_ids[name],
-      # Workers use these ids to check the table and to respond to claimonce doctor.
+      # Workers use these ids to check the table.
       [for operation in worker.operations : "0:${length(operation)}:${operation}~ping"],
       # Scans and scheduled runs keep their checkpoints and counts here.
       [for operation in worker.operations : "0:${length(operation)}:${operation}~checkpoint-*"],
-      ["~check", "0:16:claimonce-canary*"],
+      ["~check"],
     )
   }
 }

@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -34,13 +33,11 @@ type Config struct {
 
 	Dedupe dedupe.Config // the worker's
 
-	// The attributes that the sample and the canary check. Without KeyAttribute, the key may be anywhere.
+	// The attributes that the sample checks. Without KeyAttribute, the key may be anywhere.
 	KeyAttribute, TenantAttribute, CreatedAtAttribute string
 
-	SampleMessages    bool          // also check some messages
-	AsWorker          bool          // the credentials are the worker's, which needs more permissions than an operator
-	CanaryTimeout     time.Duration // if set, send a test message and wait this long for a worker
-	CanaryDestination string        // where to send it; default the worker's queue or topic
+	SampleMessages bool // also check some messages
+	AsWorker       bool // the credentials are the worker's, which needs more permissions than an operator
 }
 
 // A checker is one run of the doctor. It changes no record and deletes no message, so it is safe in production.
@@ -53,30 +50,27 @@ type checker struct {
 // carries on after a problem, so that one run reports them all. An error means that it could not finish.
 func Run(ctx context.Context, cfg Config) (Report, error) {
 	c := &checker{Config: cfg}
-	err := c.run(ctx)
+	c.run(ctx)
 	if !c.SampleMessages {
 		c.Skipped = append(c.Skipped, "messages (--sample)")
 	}
 	if !c.AsWorker && c.Worker.Queue != "" {
 		c.Skipped = append(c.Skipped, "whether a worker may delete messages and send dead letters (--as-worker)")
 	}
-	if c.CanaryTimeout == 0 {
-		c.Skipped = append(c.Skipped, "whether a worker receives (--canary 1m)")
-	}
-	return c.Report, cmp.Or(context.Cause(ctx), err)
+	return c.Report, context.Cause(ctx)
 }
 
-func (c *checker) run(ctx context.Context) error {
+func (c *checker) run(ctx context.Context) {
 	source, err := c.openSource(ctx)
 	if err != nil {
 		c.addErrors(err)
-		return nil
+		return
 	}
 	defer func() { _ = source.Close(context.WithoutCancel(ctx)) }() // Sampled messages return anyway.
 	cons, err := consumer.New(c.stubConsumerConfig(source))
 	if err != nil {
 		c.addErrors(err)
-		return nil
+		return
 	}
 	c.addErrors(cons.Check(ctx))
 	c.checkClockSkew(engine.FromClient(cons.Dedupe()).Rules().MaxClockSkew)
@@ -88,10 +82,6 @@ func (c *checker) run(ctx context.Context) error {
 	} else if c.SampleMessages {
 		c.sampleQueue(ctx, source, cons.Dedupe())
 	}
-	if c.CanaryTimeout > 0 {
-		return c.runCanary(ctx)
-	}
-	return nil
 }
 
 // stubConsumerConfig returns the settings of a consumer that never runs. It lets the doctor reuse the worker's own

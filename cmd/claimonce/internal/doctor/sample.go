@@ -16,7 +16,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/broker/canarymsg"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/stdext/timeparse"
@@ -246,31 +245,6 @@ func (c *checker) checkMessageType(m *queue.Message) []Finding {
 		false, fmt.Sprintf("have the type %.100q, which no flag names", name),
 		"if the worker has a route for it, add --operation or --type; otherwise it " + consequence,
 	}}
-}
-
-// checkRoutes reports the routes of a worker that has responded to a canary (the doctor's test message), and the flags
-// that contradict them.
-func (c *checker) checkRoutes(a canarymsg.ArrivalReport) {
-	actual := triage.OperationRouting{
-		Operations: a.ServedOperations(), Types: map[string]string{}, DefaultOperation: a.Types[""],
-	}
-	for name, operation := range a.Types {
-		if name != "" && name != operation {
-			actual.Types[name] = operation
-		}
-	}
-	fix := "give doctor, redrive and console these flags: " + formatRoutingFlags(actual)
-	if problem := fmt.Sprintf("the worker has routes for %q", a.Routes); !c.hasFinding(problem) {
-		c.addWarningFindingIf(len(a.Routes) > 0, problem, fix)
-	}
-	claimed := map[string]string{"": c.Worker.DefaultOperation}
-	maps.Copy(claimed, c.Worker.Types)
-	for _, name := range slices.Sorted(maps.Keys(claimed)) {
-		problem := fmt.Sprintf("the flags give the type %q to %q, but the worker does not: "+
-			"redrive could read another operation's record", name, claimed[name])
-		c.addErrorFindingIf(claimed[name] != "" && claimed[name] != a.Types[name] && !c.hasFinding(problem), problem,
-			fix)
-	}
 }
 
 func formatRoutingFlags(r triage.OperationRouting) string {

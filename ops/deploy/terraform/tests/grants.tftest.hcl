@@ -34,7 +34,7 @@ run "a_worker_writes_its_history_but_no_decision" {
       ] == [[
         ["dynamodb:BatchWriteItem", "dynamodb:DescribeTable"],
         { "ForAllValues:StringLike" = {
-          "dynamodb:LeadingKeys" = ["*6:refund*", "0:16:claimonce-canary*", "outcomes-*", "dropped"]
+          "dynamodb:LeadingKeys" = ["*6:refund*", "outcomes-*", "dropped"]
         } },
     ]]
     error_message = "A worker must write its own history, and must neither read the trail nor write to the decisions."

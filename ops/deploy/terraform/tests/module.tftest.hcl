@@ -78,7 +78,7 @@ run "SEC04_a_worker_gets_only_its_queues_and_keys" {
   assert {
     condition = jsondecode(aws_iam_policy.worker["refunds"].policy).Statement[0].Condition == {
       "ForAllValues:StringLike" = { "dynamodb:LeadingKeys" = [
-        "4:acme6:refund*", "0:6:refund~ping", "0:6:refund~checkpoint-*", "~check", "0:16:claimonce-canary*",
+        "4:acme6:refund*", "0:6:refund~ping", "0:6:refund~checkpoint-*", "~check",
       ] }
     }
     error_message = "A worker must reach only its own keys."
