@@ -144,7 +144,7 @@ Exit codes:
 			a.newCompleteStepCmd(), a.newResolveCmd(), a.newAllowRetryCmd(), a.newTerminateCmd(), a.newRedriveCmd(),
 		}},
 		{"Reconcile and restore", []*cobra.Command{a.newExportCmd(), a.newCompareStatementCmd(), a.newImportCmd()}},
-		{"Maintain", []*cobra.Command{a.newTableCmd(), a.newPurgeCmd(), a.newEstimateCmd(), a.newSendCmd()}},
+		{"Maintain", []*cobra.Command{a.newTableCmd(), a.newPurgeCmd(), a.newSendCmd()}},
 	} {
 		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title + ":"})
 		for _, cmd := range g.commands {

@@ -20,7 +20,6 @@ var commonFlags = map[string][]string{
 	"complete-step": {"operation", "tenant", "step", "provider-id", "reason", "apply"},
 	"console":       {"decide", "operation", "queue"},
 	"doctor":        {"operation", "queue", "sample"},
-	"estimate":      {"rate", "batch", "steps"},
 	"export":        {"operation", "from", "to", "result"},
 	"import":        {"operation", "tenant", "reason", "terminated", "apply"},
 	"inspect":       {"operation", "tenant", "result"},

@@ -92,7 +92,7 @@ func TestEveryCommandExplainsItself(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		for _, name := range []string{
 			"list", "inspect", "complete-step", "resolve", "allow-retry", "terminate", "redrive",
-			"purge", "export", "estimate", "doctor", "table create", "table check", "console", "decisions",
+			"purge", "export", "doctor", "table create", "table check", "console", "decisions",
 			"compare", "import",
 		} {
 			out := h.does(name+" --help", 0)

@@ -85,7 +85,6 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		does("compare -o refund -", exitRejected) // The scan works, but the statement has no period.
 		h.input = "ended\nrestored\n"
 		does("import -"+of, 0)
-		does("estimate --rate 20", 0)
 		time.Sleep(30 * 24 * time.Hour)
 		does("export --result --remove "+trail, 0)
 		h.leave("late", false, nil)

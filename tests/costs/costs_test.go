@@ -3,8 +3,8 @@ package costs_test
 import (
 	"context"
 	"flag"
-	"fmt"
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -83,57 +84,33 @@ func TestCostsDocument(t *testing.T) {
 	}
 }
 
-// The worked examples are made of the numbers of the table, which are counted.
-func TestWorkedExamples(t *testing.T) {
+// docs/costs.md gives this formula. The results cannot be compressed, so they are stored at their full size.
+func TestWriteUnitsFollowTheFormula(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "costs.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	of := map[string]cost{}
-	for _, p := range append(paths(), calls()...) {
-		of[p.name] = p.want
-	}
-	for name, e := range map[string]struct {
-		operations, duplicates float64
-		run, again             string
-	}{
-		"refunds, a `Call`": {
-			1_000_000, 10_000, "a `Call` under `Lookup`: claim, completion", "duplicate after completion",
-		},
-		"payouts, results of 10 KiB": {
-			100_000, 1_000, "operation with a result of 10 KiB", "duplicate of that, result read",
-		},
-		"events, no steps, small resu": {
-			100_000_000, 30_000_000, "operation with a small result: claim, completion",
-			"duplicate after completion",
-		},
-	} {
-		run, ok := of[e.run]
-		again, also := of[e.again]
-		if !ok || !also {
-			t.Fatalf("%s: the table has no such path", name)
-		}
-		_, line, found := strings.Cut(string(page), "| "+name)
-		line, _, _ = strings.Cut(line, "\n")
-		want := []string{
-			grouped(e.operations*run.write + e.duplicates*again.write), grouped(e.operations + e.duplicates),
-		}
-		for _, n := range want {
-			if !found || !strings.Contains(line, " "+n) {
-				t.Errorf("%s: the line is %q, want it to say %s", name, line, n)
+	for _, size := range []int{0, 100, 400, 2000, 10_000, 100_000} {
+		inBubble(t, func(t *testing.T, h *harness) {
+			key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: strings.Repeat("k", 26)}
+			charge := func(context.Context, string) (dedupe.Result, error) {
+				return dedupe.Result{Body: basetest.IncompressibleBytes(size)}, nil
 			}
-		}
+			inOneStep := func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				return dedupetest.RunAsOnlyStep(ctx, op, "charge", charge)
+			}
+			deliver := func() {
+				if _, err := dedupe.Do(t.Context(), h.client, key, []byte("1"), h.recovery, inOneStep); err != nil {
+					t.Fatal(err)
+				}
+			}
+			const steps = 1
+			extra := math.Ceil(float64(size-450) / 1024)
+			if got, want := h.costOf(deliver).write, 2+steps+extra; got != want {
+				t.Errorf("an operation with a result of %d bytes: got %v write units, want %v", size, got, want)
+			}
+			if got, want := h.costOf(deliver).write, 1+extra; got != want {
+				t.Errorf("a duplicate with a result of %d bytes: got %v write units, want %v", size, got, want)
+			}
+		})
 	}
-}
-
-// grouped writes a number with commas.
-func grouped(n float64) string {
-	s := fmt.Sprintf("%.0f", n)
-	for i := len(s) - 3; i > 0; i -= 3 {
-		s = s[:i] + "," + s[i:]
-	}
-	return s
 }
 
 // A worker's outbox messages are another worker's operations: sent twice, each runs once, with key, tenant and time
