@@ -72,12 +72,12 @@ func (c contractCase) compareWithKnownFailures(o caseResult, harness *Harness) e
 	switch {
 	case o.skipReason != "" && isKnown:
 		const stale = "the harness says that it is broken (%s), but it is skipped: %s; remove it from KnownFailures"
-		return &caseError{c, []string{fmt.Sprintf(stale, known.Reason, o.skipReason)}}
+		return c.failure(fmt.Sprintf(stale, known.Reason, o.skipReason))
 	case len(o.problems) > 0 && !isKnown:
-		return &caseError{c, o.problems}
+		return c.failure(o.problems...)
 	case len(o.problems) == 0 && isKnown && !known.Flaky:
 		const passed = "unexpected pass: the harness says that it is broken (%s); remove it from KnownFailures"
-		return &caseError{c, []string{fmt.Sprintf(passed, known.Reason)}}
+		return c.failure(fmt.Sprintf(passed, known.Reason))
 	}
 	return nil
 }
@@ -105,15 +105,9 @@ func allCases() []contractCase {
 	return all
 }
 
-// A caseError reports a test case that failed, or that passed although the harness lists it as broken.
-type caseError struct {
-	Case     contractCase
-	Problems []string // at least one
-}
-
-// Error returns the case's description, followed by one problem per line.
-func (e *caseError) Error() string {
-	return e.Case.Name + ": sources promise: " + e.Case.Description + "\n\t" + strings.Join(e.Problems, "\n\t")
+// failure returns an error with the case's description, followed by one problem per line.
+func (c contractCase) failure(problems ...string) error {
+	return fmt.Errorf("%s: sources promise: %s\n\t%s", c.Name, c.Description, strings.Join(problems, "\n\t"))
 }
 
 // A Harness makes queues for the checks, and says what its source and its broker can do.

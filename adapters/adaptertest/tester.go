@@ -16,8 +16,7 @@ import (
 )
 
 // A caseRunner runs one conformance test of a queue.Source on one queue.
-// It records problems like a [testing.T] but fails no test, so that the suite's own tests can check that it catches
-// deliberately broken sources.
+// It records problems like a [testing.T] but fails no test, because [Harness.KnownFailures] may excuse them.
 type caseRunner struct {
 	harness *Harness
 	queue   *Queue

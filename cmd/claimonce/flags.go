@@ -54,7 +54,7 @@ func durationVar(f *pflag.FlagSet, to *time.Duration, name, help string) {
 	f.Var((*durationFlag)(to), name, help)
 }
 
-// numberFlag is a flag for a rate, a price or an average. Unlike a float flag, it rejects -1, NaN and Inf.
+// numberFlag is a flag for a rate. Unlike a float flag, it rejects -1, NaN and Inf.
 type numberFlag float64
 
 // Set implements pflag.Value.

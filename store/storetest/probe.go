@@ -20,7 +20,7 @@ import (
 // This file has the assertions and sample records that the conformance suite's rules share. A rule is the test of one
 // requirement of the [store.Store] contract.
 
-// A ruleTester runs one rule and collects its problems, so that rules work both in tests and in programs.
+// A ruleTester runs one rule and collects its problems, because [Harness.KnownFailures] may excuse them.
 type ruleTester struct {
 	ctx     context.Context //nolint:containedctx // of the rule, as a test has one
 	harness Harness

@@ -52,7 +52,7 @@ func isArtifactsFlagSet() bool {
 // A Harness says how to reach the store under test.
 type Harness struct {
 	// Open returns a new handle on the same data, as another worker would get. It is called several times, even
-	// concurrently, but never after Run or Check returns. Handles are not closed: see the contract.
+	// concurrently, but never after Run or CheckRule returns. Handles are not closed: see the contract.
 	Open func() (store.Store, error)
 	// KnownFailures excuses rules that this store or its server is known to break, such as an emulator.
 	// It lists them by name.
@@ -140,21 +140,17 @@ func (r storeRule) findViolations(ctx context.Context, harness Harness) []string
 // Pictures of histories go to the test's artifact folder.
 func CheckRule(t testing.TB, harness Harness, name string) error {
 	t.Helper()
+	if err := harness.validate(); err != nil {
+		return err
+	}
 	harness.artifactDir = t.ArtifactDir()
 	for _, r := range storeRules() {
 		if r.Name == name {
-			return r.check(t.Context(), harness)
+			return r.compareWithKnownFailures(r.findViolations(t.Context(), harness), harness)
 		}
 	}
 	t.Fatalf("storetest: there is no rule %q: use a subtest's name, with spaces", name)
 	return nil
-}
-
-func (r storeRule) check(ctx context.Context, harness Harness) error {
-	if err := harness.validate(); err != nil {
-		return err
-	}
-	return r.compareWithKnownFailures(r.findViolations(ctx, harness), harness)
 }
 
 // compareWithKnownFailures returns an error if the rule's result differs from what Harness.KnownFailures predicts.
@@ -162,25 +158,17 @@ func (r storeRule) compareWithKnownFailures(problems []string, harness Harness) 
 	known, isKnown := harness.KnownFailures[r.Name]
 	switch {
 	case len(problems) > 0 && !isKnown:
-		return &ruleError{Rule: r, Problems: problems}
+		return r.failure(problems...)
 	case len(problems) == 0 && isKnown && !known.Flaky:
-		return &ruleError{Rule: r, Problems: []string{
-			fmt.Sprintf("unexpected pass: the harness says that it is broken (%s); remove it from KnownFailures",
-				known.Reason),
-		}}
+		const passed = "unexpected pass: the harness says that it is broken (%s); remove it from KnownFailures"
+		return r.failure(fmt.Sprintf(passed, known.Reason))
 	}
 	return nil
 }
 
-// A ruleError reports a rule that failed, or that passed although the harness lists it as broken.
-type ruleError struct {
-	Rule     storeRule
-	Problems []string // at least one
-}
-
-// Error returns the rule's sentence, followed by one problem per line.
-func (e *ruleError) Error() string {
-	return e.Rule.Name + ": the contract says: " + e.Rule.Description + "\n\t" + strings.Join(e.Problems, "\n\t")
+// failure returns an error with the rule's sentence, followed by one problem per line.
+func (r storeRule) failure(problems ...string) error {
+	return fmt.Errorf("%s: the contract says: %s\n\t%s", r.Name, r.Description, strings.Join(problems, "\n\t"))
 }
 
 // listSkipReason returns the reason to skip a rule about lists, or "" if the rule applies.

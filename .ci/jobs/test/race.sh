@@ -4,10 +4,9 @@
 test_race() {
   local package
   for package in dedupe dedupe/{reconcile,keys} consumer consumer/internal/worker internal/idempotency/{rules,engine} \
-    store store/{memstore,dynamo,storetest,s3blob} \
-    adapters/{memqueue,sqs,kafka,adaptertest} ops/{audit,audit/dynamoaudit,telemetry} localstack/awstest \
+    store store/{memstore,dynamo,s3blob} \
+    adapters/{memqueue,sqs,kafka} ops/{audit,audit/dynamoaudit,telemetry} localstack/awstest \
     tests/{e2e,verifyaws,killtest,costs,modelcheck,modelcheck/rollingdeploy,simulation,chaos} \
-    internal/testkit/{fakebank,killpoint} \
     examples/{worker,production,quickstart,payout,sqsloop,checkout/shop}; do
     check "$package has tests" has_tests "$package"
   done

@@ -246,17 +246,3 @@ func (c *checker) checkMessageType(m *queue.Message) []Finding {
 		"if the worker has a route for it, add --operation or --type; otherwise it " + consequence,
 	}}
 }
-
-func formatRoutingFlags(r triage.OperationRouting) string {
-	var flags []string
-	for _, operation := range r.Operations {
-		flags = append(flags, fmt.Sprintf("--operation %q", operation))
-	}
-	for _, name := range slices.Sorted(maps.Keys(r.Types)) {
-		flags = append(flags, fmt.Sprintf("--type %q", name+"="+r.Types[name]))
-	}
-	if r.DefaultOperation != "" {
-		flags = append(flags, fmt.Sprintf("--default-operation %q", r.DefaultOperation))
-	}
-	return strings.Join(flags, " ")
-}
