@@ -277,7 +277,8 @@ func (r *route) createdAt(m *queue.Message) (time.Time, *invalidMessageError) {
 		return time.Time{}, asInvalidMessageError(deadletter.MalformedCreatedAt, err)
 	}
 	// If the producer's clock is fast, the message would look young for too long.
-	if created.IsZero() || !m.SentAt.IsZero() && created.After(r.engine.Now().Add(r.engine.Rules().MaxClockSkew)) {
+	inFuture := created.After(r.engine.Now().Add(r.engine.Rules().MaxClockSkew))
+	if created.IsZero() || inFuture && !m.SentAt.IsZero() && m.SentAt.Before(created) {
 		return m.SentAt, nil
 	}
 	return created, nil
@@ -299,7 +300,7 @@ func (r *route) checkWithinWindow(created time.Time) error {
 	if created.IsZero() {
 		return nil
 	}
-	return r.engine.Rules().CheckWithinWindow(created, r.engine.Now())
+	return r.engine.Rules().CheckWithinWindow(created, r.engine.LaterNow())
 }
 
 // applyMaxAge lets the claim reject an old message, unless AcceptOlderThanWindow lets it run.

@@ -215,6 +215,21 @@ func TestAge(t *testing.T) {
 	}
 }
 
+// By a slow clock, a true creation time is in the future. The later time of a redrive must not replace it.
+func TestSlowClockDoesNotMakeARedrivenMessageYounger(t *testing.T) {
+	inBubble(t, func(t *testing.T, h *harness) {
+		h.Config.Dedupe.Window = time.Hour
+		h.Config.AcceptShortWindow = "the test sends a late copy"
+		h.Open = func() (queue.Source, store.Store) { return h.Queue, skewed{memstore.New(), -3 * time.Hour} }
+		m := message("k", `{"amount":1}`)
+		m.SentAt = time.Now().Add(3 * time.Hour)
+		created(m.SentAt.Add(-2 * time.Hour).Format(time.RFC3339))(&m)
+		h.Queue.Send(m)
+		h.RunWorkerFor(time.Second)
+		h.WantDeadLetter("m-k", deadletter.OlderThanWindow)
+	})
+}
+
 // A source without dead letters keeps what cannot run, and the worker goes on.
 func TestNoDeadLettererKeepsTheMessage(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {

@@ -458,7 +458,7 @@ func (s skewed) Describe() store.Capabilities {
 
 func (s skewed) ClockSkew() (time.Duration, bool) { return s.ahead, true }
 
-// A clock that is an hour slow must not make a message look younger than its record. Both use the store's clock.
+// A clock that is an hour slow must not make a message look younger than it is. The later clock judges its age.
 func TestSlowClockRunsNothingOlderThanTheWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, records, runs := memqueue.New(memqueue.Config{}), memstore.New(), 0

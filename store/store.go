@@ -62,9 +62,9 @@ type Capabilities struct {
 	// Check asks the database whether the configuration can work. A consumer calls it before it starts.
 	// It wraps [ErrMisconfigured] if only an operator can fix the problem.
 	Check func(context.Context) error
-	// ClockSkew keeps a worker with a wrong clock from taking over a running operation.
-	// It returns how far this machine's clock was ahead of the server's (negative: behind) at the last call, to about
-	// a second. ok is false before the first call. ClockSkew itself makes none.
+	// ClockSkew gives a worker a second clock, so that one wrong clock ends no lease early.
+	// It returns how far this machine's clock is ahead of the server's (negative: behind), to about a second, as the
+	// last call has shown. ok is false before the first call. ClockSkew itself makes none.
 	ClockSkew func() (skew time.Duration, ok bool)
 	// Size estimates the size of the table. A scan derives its speed and its cost from that.
 	Size func(context.Context) (TableSize, error)

@@ -162,10 +162,10 @@ func TestDoctorFindsEachMistakeAndNoOther(t *testing.T) {
 			}
 		}, says: "its TTL is off"},
 		"clock ahead": {
-			after: func(w *ward) { w.rewriteResponse = dated(-time.Minute) }, says: "this machine's clock is off by",
+			after: func(w *ward) { w.rewriteResponse = dated(-time.Minute) }, says: "and the store differ by",
 		},
 		"clock behind": {
-			after: func(w *ward) { w.rewriteResponse = dated(time.Minute) }, says: "this machine's clock is off by",
+			after: func(w *ward) { w.rewriteResponse = dated(time.Minute) }, says: "and the store differ by",
 		},
 		"clock a little ahead": {after: func(w *ward) { w.rewriteResponse = dated(-3 * time.Second) }},
 		"many in flight": {

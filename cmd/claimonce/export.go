@@ -366,7 +366,7 @@ func (e *exportCmd) incompletenessWarnings() (caveats []string) {
 	if e.checkpoint.To.After(e.checkpoint.StartedAt) {
 		caveats = append(caveats, "the period is not over yet, so more records may end in it")
 	}
-	windowStart := e.now().Add(-cmp.Or(e.checkpoint.MinWindow, e.engine().Rules().Window))
+	windowStart := e.engine().LaterNow().Add(-cmp.Or(e.checkpoint.MinWindow, e.engine().Rules().Window))
 	if !e.from.IsZero() && e.from.Before(windowStart) {
 		caveats = append(caveats, "records that ended before "+windowStart.UTC().Format(time.RFC3339)+
 			" may have expired, and be gone")

@@ -47,12 +47,12 @@ func Stage(
 	if err := checkMessageKeys(eng, key, messages); err != nil {
 		return err
 	}
-	now := eng.Now()
+	limits, now := eng.RulesAndNow()
 	var seen store.Record // The first try assumes that the key is new.
-	expect := store.AbsentAt(eng.Rules().ExpiryCutoff(now))
+	expect := store.AbsentAt(limits.ExpiryCutoff(now))
 	for {
 		seen.Key = key
-		d := eng.Rules().Apply(&seen, claim, now)
+		d := limits.Apply(&seen, claim, now)
 		switch {
 		case d.Outcome == outcome.Replay: // This includes a key that "claimonce import" has marked as completed.
 			return ErrDuplicate
@@ -72,7 +72,7 @@ func Stage(
 		if err != nil {
 			return err
 		}
-		next := eng.Rules().Apply(d.Next, rules.Complete{Owner: claim.Owner, Result: &res}, now).Next
+		next := limits.Apply(d.Next, rules.Complete{Owner: claim.Owner, Result: &res}, now).Next
 		next.Revision = rand.Text()
 		seen, err = swap(expect, *next)
 		if !errors.Is(err, store.ErrConflict) || seen.State == store.StateAbsent {

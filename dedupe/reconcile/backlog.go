@@ -94,8 +94,8 @@ func (r *Reconciler) setBacklogFromList(last backlogFromLists) {
 	if last.EndedAt.IsZero() {
 		return
 	}
-	// The time is from the clock that stamps the records (the engine's), but Fresh compares it with time.Now.
-	last.EndedAt = toLocalClock(r.firstOperationReconciler().engine, last.EndedAt)
+	// The time is from the store's clock, but Fresh compares it with time.Now.
+	last.EndedAt = time.Now().Add(last.EndedAt.Sub(r.firstOperationReconciler().engine.StoreNow()))
 	for _, res := range r.operationReconcilers {
 		res.lastListCount.Store(&last)
 	}

@@ -96,7 +96,7 @@ func (c *sharedCheckpoint) load(ctx context.Context) (taken bool, _ error) {
 // otherLeaseRemaining returns for how much longer another process has the lease, or 0. It ignores a lease that ends
 // implausibly late, or one process with a fast clock could keep all others from reconciling.
 func (c *sharedCheckpoint) otherLeaseRemaining() time.Duration {
-	left := c.state.Lease.Until.Sub(c.engine.Now())
+	left := c.state.Lease.Until.Sub(c.engine.StoreNow())
 	wrongClock := left > 2*c.maxLease
 	if c.state.Lease.Holder == c.holderID || wrongClock {
 		return 0
@@ -107,12 +107,12 @@ func (c *sharedCheckpoint) otherLeaseRemaining() time.Duration {
 // holdsLease reports whether this process's lease keeps the others from doing the same work.
 func (c *sharedCheckpoint) holdsLease() bool {
 	until := c.heldUntil.Load()
-	return until != nil && c.engine.Now().Before(*until)
+	return until != nil && c.engine.StoreNow().Before(*until)
 }
 
 // newLease returns a lease that outlasts two pauses between saves.
 func (c *sharedCheckpoint) newLease(pause time.Duration, preemptible bool) leaderLease {
-	return leaderLease{Holder: c.holderID, Until: c.engine.Now().Add(2 * pause), Preemptible: preemptible}
+	return leaderLease{Holder: c.holderID, Until: c.engine.StoreNow().Add(2 * pause), Preemptible: preemptible}
 }
 
 // save replaces the state. The error wraps [store.ErrConflict] if another process has written since the last load.
@@ -121,7 +121,7 @@ func (c *sharedCheckpoint) save(ctx context.Context, state checkpointState) erro
 	if err != nil {
 		return err
 	}
-	now := c.engine.Now().UTC().Truncate(time.Second)
+	now := c.engine.StoreNow().UTC().Truncate(time.Second)
 	expect := store.AtRevision(c.rec.Revision)
 	if c.rec.State == store.StateAbsent {
 		expect = store.AbsentAt(now)

@@ -142,7 +142,7 @@ func (pc *passCoordinator) newListPass(from listProgress) *attentionListPass {
 	}
 	// Only a RunOnce with a deadline resumes the saved position. Any other caller has time for a whole reading, whose
 	// counts are fresher.
-	if !pc.deadline.IsZero() && from.Position.shouldResume(pc.firstOperationReconciler().engine.Now()) {
+	if !pc.deadline.IsZero() && from.Position.shouldResume(pc.firstOperationReconciler().engine.StoreNow()) {
 		p.listPosition = from.Position
 		p.ByOperation = maps.Clone(p.ByOperation)
 	} else {
@@ -185,7 +185,8 @@ func (p *attentionListPass) run(ctx, workCtx context.Context) (pause time.Durati
 	}
 	// Publish only the totals of a complete reading. A partial count would make the backlog seem to shrink.
 	if err == nil {
-		p.lastCount = backlogFromLists{ByOperation: p.ByOperation, EndedAt: p.firstOperationReconciler().engine.Now()}
+		now := p.firstOperationReconciler().engine.StoreNow()
+		p.lastCount = backlogFromLists{ByOperation: p.ByOperation, EndedAt: now}
 		p.listPosition = listPosition{}
 		p.setBacklogFromList(p.lastCount)
 	}
@@ -229,7 +230,7 @@ func (p *attentionListPass) readLists(ctx context.Context) error {
 		p.Scanned += records
 		p.Cursor = page.NextCursor
 		p.PageFailures = 0
-		p.LastPageAt = p.firstOperationReconciler().engine.Now()
+		p.LastPageAt = p.firstOperationReconciler().engine.StoreNow()
 		if p.Cursor == "" {
 			if p.InUnsentList {
 				return nil

@@ -102,7 +102,7 @@ func (r *operationReconciler) postponeLookup(ctx context.Context, rec store.Reco
 	return r.recheckSoon()
 }
 
-// toLocalClock converts the engine's time to this machine's, which timers use.
+// toLocalClock returns when the engine's earlier clock reaches at, by this machine's clock, which timers use.
 func toLocalClock(eng *engine.Engine, at time.Time) time.Time {
 	return time.Now().Add(at.Sub(eng.Now()))
 }
@@ -131,7 +131,7 @@ func (r *operationReconciler) nextAction(rec store.Record, group string) (from t
 	switch rec.State {
 	case store.StateUnknown:
 		// None of our lookup functions applies, for example because another group has claimed the record.
-		if !r.lookups.canLookup(rec, group, r.engine.Now()) {
+		if !r.lookups.canLookup(rec, group, r.engine.LaterNow()) {
 			return time.Time{}, actionSkip
 		}
 		from = r.nextLookupAt(rec)

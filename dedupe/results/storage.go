@@ -103,7 +103,7 @@ func (s *codecAndBlobStorage) needsEncoding(res dedupe.Result) bool {
 func (s *codecAndBlobStorage) DecodeResult(
 	ctx context.Context, eng *engine.Engine, rec store.Record, res dedupe.Result,
 ) (_ dedupe.Result, err error) {
-	expired := !res.ValidUntil.IsZero() && !eng.Now().Before(res.ValidUntil)
+	expired := !res.ValidUntil.IsZero() && !eng.LaterNow().Before(res.ValidUntil)
 	if s.cfg.Regenerate != nil && (expired || res.Replay == store.ReplayRegenerated) {
 		return s.regenerateResult(ctx, rec.Clone())
 	}
@@ -223,7 +223,7 @@ func blobExpiry(eng *engine.Engine, rec store.Record) time.Time {
 	if rec.Downstream.VoidGeneration > 0 {
 		return time.Time{} // Such a record never expires.
 	}
-	return eng.Now().Add(max(eng.Config().Window, rec.Window) + 24*time.Hour).Truncate(time.Second)
+	return eng.LaterNow().Add(max(eng.Config().Window, rec.Window) + 24*time.Hour).Truncate(time.Second)
 }
 
 // putBlob retries until ctx ends, even after ErrMisconfigured:

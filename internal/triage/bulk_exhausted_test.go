@@ -81,6 +81,11 @@ func TestTerminatingTogetherLeavesUnresolvedOperations(t *testing.T) {
 			b.exhaustJobs("x")
 			b.attempt(key, dedupe.AtLeastOnce(), fails)
 		}, "it is running again"},
+		"redriven to a worker whose clock differs from the store's": {func(b backlog) {
+			b.exhaustJobs("x")
+			worker := must(dedupe.NewClient(fastStore{b.store}, dedupe.Config{}))
+			_, _ = dedupe.Do(b.t.Context(), worker, key, []byte(`{}`), dedupe.AtLeastOnce(), fails)
+		}, "it is running again"},
 		"running": {func(b backlog) {
 			b.exhaustJobs("x")
 			go func() {
@@ -107,6 +112,13 @@ func TestTerminatingTogetherLeavesUnresolvedOperations(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A fastStore's clock is a minute ahead.
+type fastStore struct{ store.Store }
+
+func (fastStore) Describe() store.Capabilities {
+	return store.Capabilities{ClockSkew: func() (time.Duration, bool) { return -time.Minute, true }}
 }
 
 // The job runs again between the last check and the write.

@@ -84,7 +84,7 @@ func (l DeadLetter) LacksOperationName() bool { return l.Record.Key.Operation ==
 // It never looks at the body, which only the worker can decode and compare. It reads no record outside s.Scope, and
 // uses s.Routing to find the operation of a dead letter without an identity.
 func (c *Client) PreviewRedrive(ctx context.Context, s DeadLetterFilter, m *queue.Message) (l DeadLetter, err error) {
-	locator, now := newDeadLetterRecordLocator(s, m), c.engine().Now()
+	locator, now := newDeadLetterRecordLocator(s, m), c.engine().LaterNow()
 	l.Message = m
 	l.Record, err = locator.load(ctx, c.Dedupe)
 	l.OwnerVerified = locator.MatchesLastRun(l.Record)

@@ -152,6 +152,7 @@ func describePartialCompletion(rec store.Record) string {
 // counter. The other was resolved by a reconciler or an operator, so its last write is not the worker's heartbeat.
 func awaitsNextAttempt(rec store.Record, r rules.Rules, now time.Time) bool {
 	hasRun := rec.Retry.Attempt > 0 && !rec.Retry.FirstAttemptAt.IsZero()
-	released := hasRun && rec.Attention.At.Equal(rec.Lease.HeartbeatAt)
+	// A release dates Attention.At by the worker's earlier clock, and HeartbeatAt by its later one.
+	released := hasRun && !rec.Attention.At.After(rec.Lease.HeartbeatAt) && !rules.IsLongOutage(&rec, now)
 	return released && now.Sub(rec.Attention.At) <= r.AttentionAfter
 }

@@ -84,9 +84,9 @@ func (c *Client) dryRunDecision(rec store.Record, dec Decision) (store.Record, e
 		return rec, err
 	}
 	dec.By.Name = cmp.Or(dec.By.Name, "preview") // The rules treat a decision without a name as a reconciler's.
-	r := c.engine().Rules()
+	r, now := c.engine().RulesAndNow()
 	r.Window = c.dedupeWindowFor(rec)
-	d := r.Apply(&rec, dec.toRulesEvent(rec), c.engine().Now())
+	d := r.Apply(&rec, dec.toRulesEvent(rec), now)
 	return *d.Next, d.Err()
 }
 

@@ -112,7 +112,7 @@ func (b *DeadLetterBatch) recheckRecord(ctx context.Context, l DeadLetter) error
 	}
 	rec, err := b.client.Dedupe.Load(ctx, l.Record.Key)
 	seen := l.CanPayAgain && rec.Revision == l.Record.Revision
-	if err == nil && !seen && redriveCanPayAgain(rec, b.client.engine().Now()) {
+	if err == nil && !seen && redriveCanPayAgain(rec, b.client.engine().LaterNow()) {
 		err = ErrRecordChanged
 	}
 	return err

@@ -79,9 +79,10 @@ func earliestSweepTime(rec store.Record) time.Time {
 // sweepBatchSQL deletes the due rows that have expired, and postpones the others. The hour allows for clock skew.
 const sweepBatchSQL = `
 WITH due AS (
-	SELECT id, expires_at <= now() - interval '1 hour' AND record -> 'schema' <= to_jsonb($1::int) AS expired
+	SELECT id, expires_at <= least(now(), $3) - interval '1 hour'
+		AND record -> 'schema' <= to_jsonb($2::int) AS expired
 	FROM claimonce_records WHERE sweep_after <= now() - interval '1 hour'
-	ORDER BY sweep_after LIMIT $2 FOR UPDATE SKIP LOCKED
+	ORDER BY sweep_after LIMIT $1 FOR UPDATE SKIP LOCKED
 ), deleted AS (
 	DELETE FROM claimonce_records WHERE id = ANY (ARRAY(SELECT id FROM due WHERE expired))
 ), postponed AS (
@@ -91,12 +92,12 @@ WITH due AS (
 SELECT count(*), count(*) FILTER (WHERE expired) FROM due`
 
 // Sweep stands in for the TTL that PostgreSQL lacks. It deletes records one to two hours after they have expired, by
-// the database's clock. It uses an index and one statement for each 1,000 rows. Any number of processes may sweep at
-// once.
+// both the database's clock and this machine's. It uses an index and one statement for each 1,000 rows. Any number of
+// processes may sweep at once.
 //
 // Sweeping only frees space: an expired record counts as absent anyway.
 func (s *Store) Sweep(ctx context.Context) (deleted int, err error) {
-	deleted, err = s.table.Sweep(ctx, sweepBatchSQL, store.SchemaVersion)
+	deleted, err = s.table.Sweep(ctx, sweepBatchSQL, store.SchemaVersion, time.Now())
 	return deleted, wrapError("sweep", err)
 }
 

@@ -271,6 +271,16 @@ func TestSweepDeletesOnlyExpiredRecords(t *testing.T) {
 	}
 }
 
+func TestSweepDeletesNothingEarlyIfTheDatabasesClockIsFast(t *testing.T) {
+	t.Parallel()
+	b := newBank(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.RuntimeParams["search_path"] += ",pg_catalog" })
+	b.put(t, store.Record{Key: key, State: store.StateCompleted, ExpiresAt: time.Now().AddDate(0, 0, 1)})
+	pgtest.MustExec(t, b.pool, `CREATE FUNCTION now() RETURNS timestamptz RETURN pg_catalog.now() + interval '1 week'`)
+	if deleted, err := b.store.Sweep(t.Context()); deleted != 0 || err != nil {
+		t.Errorf("got %d deleted and error %v, want 0", deleted, err)
+	}
+}
+
 func TestSweeperFindsARecordByItsClaim(t *testing.T) {
 	t.Parallel()
 	b, old := newBank(t), time.Now().AddDate(0, 0, -30)

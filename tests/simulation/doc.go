@@ -7,5 +7,5 @@
 //
 // Read chaos_test.go (the promises), then simulation_test.go (one seed), network_test.go and workerfault_test.go (the
 // faults), and verdict_test.go. flow_test.go checks something else: the promises of flow control, while the provider is
-// down for some operations or tenants, or single workers fail.
+// down for some operations or tenants, or single workers fail. clocks_test.go tries wrong clocks systematically.
 package simulation

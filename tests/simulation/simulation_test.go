@@ -174,7 +174,7 @@ func (s *simulation) run() {
 	if fleet[0].alive.Err() != nil { // since the chaos run looked last
 		fleet[0] = s.start()
 	}
-	fleet[0].setClock(0)          // else it may take nothing over, and nobody else is there
+	fleet[0].setClock(0)          // or each of its lookups may wait for hours
 	for _, p := range fleet[1:] { // one does the rest, for fewer polls
 		p.stop()
 	}

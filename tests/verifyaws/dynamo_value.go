@@ -16,7 +16,7 @@ import (
 // These checks verify, on a live server, what claimonce assumes about DynamoDB's values, size limits and billing.
 
 // wantCurrentDateHeader checks the Date header against this machine's clock. The store uses that header to detect clock
-// skew. A larger skew would stop workers from taking over expired claims.
+// skew. A larger skew would delay the takeover of expired claims.
 func wantCurrentDateHeader(h http.Header) error {
 	at, err := http.ParseTime(h.Get("Date"))
 	switch {

@@ -127,7 +127,7 @@ func (eng *Engine) checkWithinWindow(created *time.Time) (runDeadline time.Time,
 		return runDeadline, nil
 	}
 	limits := eng.Rules()
-	if tooOld = limits.CheckWithinWindow(*created, eng.Now()); tooOld == nil {
+	if tooOld = limits.CheckWithinWindow(*created, eng.LaterNow()); tooOld == nil {
 		return runDeadline, nil
 	}
 	return created.Add(limits.MaxOperationAge()), tooOld

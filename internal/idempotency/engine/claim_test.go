@@ -172,42 +172,6 @@ func TestClaimRejectsBadRequests(t *testing.T) {
 	}
 }
 
-// A machine whose clock is known to be wrong takes nothing over, even if the lease looks expired. It writes times by
-// the store's clock, so its leases and windows do not end early.
-func TestSkewAboveTheMarginStopsTakeovers(t *testing.T) {
-	t.Parallel()
-	for _, ahead := range []time.Duration{time.Minute, -time.Minute} {
-		synctest.Test(t, func(t *testing.T) {
-			mapStore := newMapStore()
-			good, skewed := newClient(t, mapStore, dedupe.AtLeastOnce(), dedupe.Config{}),
-				&faultyStore{MapStore: mapStore, Skew: ahead}
-			bad := newClient(t, skewed, dedupe.AtLeastOnce(), dedupe.Config{})
-			claim(t, good, bodyA)
-			time.Sleep(4 * time.Minute)
-			a := claim(t, bad, bodyA)
-			if a.Outcome != outcome.InProgress || a.RetryAfter <= 0 {
-				t.Errorf("clock ahead by %v: got %v after %v, want in_progress", ahead, a.Outcome, a.RetryAfter)
-			}
-			_, err := engine.BeginReconcile(t.Context(), dedupetest.EngineOf(bad), key, engine.ReconcileOptions{})
-			if !errors.Is(err, dedupe.ErrNotAllowed) {
-				t.Errorf("clock ahead by %v: BeginReconcile: got %v, want rejected", ahead, err)
-			}
-			skewed.Skew = 4 * time.Second // within the margin
-			wantOutcome(t, claim(t, bad, bodyA), outcome.Claimed)
-
-			other := key
-			other.ID = "other"
-			skewed.Skew = ahead
-			finish(t, bad, other, bodyA)
-			rec := mapStore.Get(other)
-			serverNow := time.Now().Add(-ahead).UTC()
-			if off := rec.Lease.ClaimedAt.Sub(serverNow).Abs(); off > time.Second {
-				t.Errorf("clock ahead by %v: the record was written %v off the store's clock", ahead, off)
-			}
-		})
-	}
-}
-
 // Load treats an expired record as absent, even if it is still stored.
 func TestLoad(t *testing.T) {
 	t.Parallel()

@@ -206,13 +206,13 @@ func TestFirstClaimOfAWrongClock(t *testing.T) {
 			ln.Mu.Lock()
 			ln.Skew = off // known from now on
 			ln.Mu.Unlock()
-			right := time.Now().Add(-off)
+			later := time.Now().Add(max(-off, 0))
 			dedupetest.RunHandler(t.Context(), a.Operation,
 				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-					if left := ln.Get(key).Lease.LockedUntil.Sub(right); left < 50*time.Second ||
+					if left := ln.Get(key).Lease.LockedUntil.Sub(later); left < 50*time.Second ||
 						left > 70*time.Second {
 						t.Errorf("a clock off by %v: "+
-							"by the store's clock the lease has %v left when the handler starts, "+
+							"by the later clock the lease has %v left when the handler starts, "+
 							"want a minute", off, left)
 					}
 					return dedupe.Result{}, nil

@@ -176,7 +176,7 @@ func (eng *Engine) redactForReplay(rec store.Record) (store.Result, error) {
 		return withoutBody(*res, "not_regenerated"), nil
 	case res.Replay != store.ReplayStored:
 		return withoutBody(*res, "not_replayable"), nil
-	case !res.ValidUntil.IsZero() && !eng.Now().Before(res.ValidUntil):
+	case !res.ValidUntil.IsZero() && !eng.LaterNow().Before(res.ValidUntil):
 		return withoutBody(*res, "no_longer_valid"), nil
 	}
 	return *rec.Result.Clone(), nil

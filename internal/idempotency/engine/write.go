@@ -47,9 +47,10 @@ func (eng *Engine) casLoop(
 		if err != nil {
 			return w.resetTo(rec), err
 		}
-		now := eng.Now()
+		limits, now := eng.RulesAndNow()
+		eng.warnIfClocksDiffer(ctx, limits.ClockGap)
 		w.Before = rec
-		w.Decision = eng.applyRules(ctx, tried.ownerRecord, rec, ev, now)
+		w.Decision = limits.Apply(eng.recordToDecideOn(ctx, tried.ownerRecord, rec, ev), ev, now)
 		if !w.Write {
 			return w, nil
 		}
@@ -87,18 +88,16 @@ func (eng *Engine) casLoop(
 	return w.resetTo(rec), fmt.Errorf("the record changed %d times in a row: %w", maxConflicts, store.ErrConflict)
 }
 
-// applyRules applies the rules to the stored record. If that was deleted or restored from a backup while a handler ran,
-// it uses own, the copy of the worker that holds the claim. Otherwise that worker could not record its payment, and a
-// duplicate would repeat it.
-func (eng *Engine) applyRules(
-	ctx context.Context, own, stored *store.Record, ev rules.Event, now time.Time,
-) rules.Decision {
-	if own != nil && rules.CanRestoreOwnerCopy(own, stored, ev, now) {
+// recordToDecideOn returns the stored record. If that was deleted or restored from a backup while a handler ran,
+// it returns own, the copy of the worker that holds the claim. Otherwise that worker could not record its payment, and
+// a duplicate would repeat it.
+func (eng *Engine) recordToDecideOn(ctx context.Context, own, stored *store.Record, ev rules.Event) *store.Record {
+	if own != nil && rules.CanRestoreOwnerCopy(own, stored, ev, eng.LaterNow()) {
 		eng.loggerForKey(own.Key).WarnContext(ctx,
 			"the record of a running operation was deleted or rolled back; writing it again", "event", ev.Name())
-		stored = own
+		return own
 	}
-	return eng.blockTakeoverIfSkewed(stored, ev, eng.Rules().Apply(stored, ev, now))
+	return stored
 }
 
 // An eventForRecordFunc returns the event to apply to a stored record.

@@ -21,7 +21,7 @@ import (
 
 // claim decides a request for the key. Only [outcome.Claimed] lets a handler run.
 func (m *stateMachine) claim(e Claim) Decision {
-	if m.isRecordAbsent() && IsRequestTooOld(&store.Record{}, e.RunDeadline, m.now) {
+	if m.isRecordAbsent() && IsRequestTooOld(&store.Record{}, e.RunDeadline, m.laterNow) {
 		return m.reject(rejectTooOld)
 	}
 	if m.isRecordAbsent() {
@@ -57,7 +57,7 @@ func (m *stateMachine) newRecord(e Claim) *store.Record {
 		},
 		Lease: store.Lease{
 			Trace: e.Trace, Owner: e.Owner, Fence: m.now.UnixMilli(), LockedUntil: m.nowPlus(m.Lease),
-			HeartbeatAt: m.now, ClaimedAt: m.now,
+			HeartbeatAt: m.laterNow, ClaimedAt: m.now,
 		},
 		Retry:      store.Retry{Attempt: 1, FirstAttemptAt: m.now},
 		Downstream: store.Downstream{KeyExpiresAt: m.downstreamKeyExpiry(m.now)},
@@ -100,7 +100,7 @@ func (m *stateMachine) claimExpiredLease(e Claim) Decision {
 // rerunIfSafe starts the next attempt of an operation that may run again, unless this caller could repeat an effect.
 // last says why the last attempt has ended.
 func (m *stateMachine) rerunIfSafe(next *store.Record, e Claim, last codedReason) Decision {
-	if IsRequestTooOld(next, e.RunDeadline, m.now) {
+	if IsRequestTooOld(next, e.RunDeadline, m.laterNow) {
 		return m.reject(rejectTooOld)
 	}
 	// A repeat under SameKey is safe only while the provider recognizes its idempotency key. That key may have expired
@@ -168,7 +168,7 @@ func (m *stateMachine) startNextAttempt(next *store.Record, e Claim) *store.Reco
 		next.Steps[i].DeclineReason = "" // The provider rejected an earlier request, but may accept the next one.
 	}
 	next.Lease.LockedUntil = m.nowPlus(m.Lease)
-	next.Lease.HeartbeatAt = m.now
+	next.Lease.HeartbeatAt = m.laterNow
 	next.Lease.ClaimedAt = m.now
 	if next.Retry.FirstAttemptAt.IsZero() {
 		next.Retry.FirstAttemptAt = m.now

@@ -128,7 +128,7 @@ func ProviderMayNotDedupe(rec *store.Record) bool {
 // downstreamKeyExpired reports whether the provider may have forgotten the key of an attempt that may have had an
 // effect. The expiry stored in the record counts too, because a later deploy may have a longer key TTL, or none.
 func (m *stateMachine) downstreamKeyExpired(mayHaveEffect bool) bool {
-	over := func(t time.Time) bool { return !t.IsZero() && m.now.After(t) }
+	over := func(t time.Time) bool { return !t.IsZero() && m.laterNow.After(t) }
 	return mayHaveEffect && (over(m.rec.Downstream.KeyExpiresAt) ||
 		over(m.downstreamKeyExpiry(m.rec.Retry.FirstAttemptAt)))
 }
@@ -148,5 +148,5 @@ func (m *stateMachine) stepKeyExpiry(e StartStep) time.Time {
 	if e.KeyTTL <= 0 {
 		return time.Time{}
 	}
-	return m.nowPlus(e.KeyTTL)
+	return m.now.Add(e.KeyTTL).Truncate(time.Millisecond)
 }

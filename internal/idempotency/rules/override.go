@@ -38,7 +38,7 @@ func (m *stateMachine) applyOperatorOverride(e OperatorOverride) Decision {
 // stampDecidedAt dates an operator's write, so that a bulk decision based on an earlier listing cannot undo it.
 func (m *stateMachine) stampDecidedAt(operator string, d Decision) Decision {
 	if d.Write && operator != "" {
-		d.Next.DecidedAt = m.now
+		d.Next.DecidedAt = m.laterNow
 	}
 	return d
 }

@@ -3,7 +3,6 @@ package rules_test
 import (
 	"context"
 	"errors"
-	"strings"
 	"testing"
 	"time"
 
@@ -114,21 +113,6 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 }
 
 func second(_ store.Record, err error) error { return err }
-
-// A clock that is known to be off takes nothing, and says so.
-func TestBeginReconcileWithABadClockSaysSo(t *testing.T) {
-	t.Parallel()
-	dedupetest.RunWithSynctestClient(t, byMode["no_rerun"], dedupe.Config{},
-		func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
-			claim(t, client, bodyA)
-			time.Sleep(time.Hour)
-			ln.Skew = time.Minute
-			_, err := engine.BeginReconcile(t.Context(), dedupetest.EngineOf(client), key, engine.ReconcileOptions{})
-			if !errors.Is(err, outcome.ErrNotAllowed) || !strings.Contains(err.Error(), "clock is off") {
-				t.Errorf("got %v, want that the clock is off", err)
-			}
-		})
-}
 
 func TestLateCompletionReportsAnEffectButCausesNoneAfterAnEnd(t *testing.T) {
 	t.Parallel()

@@ -16,6 +16,10 @@ type Rules struct {
 	MaxAttempts      int           // attempts before an operation is exhausted
 	AttentionAfter   time.Duration // how long a retryable record waits before it is flagged for operators
 	DownstreamKeyTTL time.Duration // how long the provider remembers an idempotency key; 0: not relied on
+
+	// ClockGap is measured, and no setting. A caller has two clocks, its own and the store's, and either may be the
+	// wrong one. It passes the earlier one as now, and ClockGap says how far the other is ahead.
+	ClockGap time.Duration
 }
 
 // A Decision is the result of [Rules.Apply]. Its record is shared: to change it, clone it first.
@@ -35,6 +39,7 @@ type Decision struct {
 // rec is the stored record, or a zero Record with only its Key. Apply does not change it.
 func (r Rules) Apply(rec *store.Record, ev Event, now time.Time) Decision {
 	m := stateMachine{Rules: r, rec: rec, now: now.UTC().Truncate(time.Millisecond)}
+	m.laterNow = now.Add(r.ClockGap).UTC().Truncate(time.Millisecond)
 	switch e := ev.(type) {
 	case Claim:
 		return m.claim(e).withExhaustedMessageID(e.MessageID)
@@ -90,13 +95,16 @@ func (r Rules) ExpiryCutoff(now time.Time) time.Time { return now.Add(-r.MaxCloc
 //
 // Invariants:
 //   - rec never changes. A rule clones it, calls the clone next, and lets its helpers change that in place.
-//   - now is in UTC and cut to the millisecond, as every stored time is.
+//   - now and laterNow are in UTC and cut to the millisecond, as every stored time is.
+//   - The true time lies between them. A time that allows an action, such as the end of a lease, is written by laterNow
+//     and judged by now. A time that forbids one, such as a key's expiry, is written by now and judged by laterNow.
 //   - Each rule ends in noChange, reject or decideWrite.
 type stateMachine struct {
 	Rules
 
-	rec *store.Record
-	now time.Time
+	rec      *store.Record
+	now      time.Time
+	laterNow time.Time
 }
 
 func (m *stateMachine) noChange(o outcome.Outcome) Decision { return Decision{Next: m.rec, Outcome: o} }
@@ -148,13 +156,9 @@ func mayHaveUnrecordedEffect(rec *store.Record) bool {
 	return rec.Recovery.Mode == store.Rerun && (hasStartedStep(rec) || len(rec.Steps) == 0 && skipsFirstStepWrite(rec))
 }
 
-// nowPlus returns a future time, to the millisecond. It adds the durations one by one, because their sum may overflow.
-func (m *stateMachine) nowPlus(ds ...time.Duration) time.Time {
-	t := m.now
-	for _, d := range ds {
-		t = t.Add(d)
-	}
-	return t.Truncate(time.Millisecond)
+// nowPlus returns the end of a lease that begins now, by the later clock and to the millisecond.
+func (m *stateMachine) nowPlus(lease time.Duration) time.Time {
+	return m.laterNow.Add(lease).Truncate(time.Millisecond)
 }
 
 func cloneRecord(r *store.Record) *store.Record {

@@ -135,7 +135,7 @@ func skippedStepHint(step string) string {
 // cloneForOwner copies the record for a write by its owner.
 func (m *stateMachine) cloneForOwner(ends []store.Step) *store.Record {
 	next := WithStepOutcomes(m.rec, ends)
-	next.Lease.HeartbeatAt = m.now
+	next.Lease.HeartbeatAt = m.laterNow // maxLatency may count from here.
 	return next
 }
 

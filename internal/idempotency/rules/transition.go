@@ -21,7 +21,7 @@ func (m *stateMachine) recordExpiresAt(rec *store.Record) time.Time {
 	}
 	// An operator's or reconciler's engine may keep records for a shorter time than the consumer needs.
 	window := max(m.Window, rec.Window)
-	t := m.now.Add(window).Add(m.MaxClockSkew)
+	t := m.laterNow.Add(window).Add(m.MaxClockSkew)
 	if whole := t.Truncate(time.Second); whole.Before(t) {
 		return whole.Add(time.Second)
 	}
@@ -53,7 +53,7 @@ func (m *stateMachine) toCompleted(next *store.Record, res *store.Result) *store
 		next = clearPreviousStateFields(next)
 		next.State = store.StateCompleted
 		next.Reason = ""
-		next.EndedAt = m.now
+		next.EndedAt = m.laterNow
 	}
 	clearOutage(next)
 	if res != nil {
@@ -89,7 +89,7 @@ func (m *stateMachine) toFailed(next *store.Record, reason string) *store.Record
 	clearOutage(next)
 	next.State = store.StateFailed
 	next.Reason = reason
-	next.EndedAt = m.now
+	next.EndedAt = m.laterNow
 	next.Doubt = store.DoubtNone
 	next.Attention = store.Attention{}
 	next.Downstream.KeyExpiresAt = time.Time{}
@@ -138,7 +138,7 @@ func (m *stateMachine) toRetryable(next *store.Record, reason string, delay time
 	resetOrDoubtInterruptedStep(next)
 	// If no retry has come by Attention.At, the message may be lost, and a reconciler puts the record on the list. A
 	// record with Reasons is on the list already, and a future date would hide it.
-	next.Attention.At = m.nowPlus(max(delay, 0), m.AttentionAfter)
+	next.Attention.At = m.now.Add(max(delay, 0)).Add(m.AttentionAfter).Truncate(time.Millisecond)
 	if next.Attention.Reasons != 0 {
 		next.Attention.At = m.now
 	}

@@ -13,13 +13,26 @@ type Estimator struct {
 	mu        sync.Mutex
 	ahead     time.Duration
 	hasSample bool
+
+	// These are the end of the last sample, with and without the monotonic clock's reading.
+	sampledAt, sampledAtWall time.Time
 }
 
 // Estimate returns the estimate; ok is false before the first sample.
 func (e *Estimator) Estimate() (ahead time.Duration, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.ahead, e.hasSample
+	return e.aheadAt(time.Now()), e.hasSample
+}
+
+// aheadAt adds how far this machine's clock has been set since the last sample. Otherwise a clock that was just set
+// back would renew a lease into the past, before any response could show the jump.
+func (e *Estimator) aheadAt(now time.Time) time.Duration {
+	if !e.hasSample {
+		return 0
+	}
+	jump := now.Sub(e.sampledAtWall) - now.Sub(e.sampledAt)
+	return e.ahead + jump.Truncate(time.Second) // The two clocks are not read at the same instant.
 }
 
 // AddSample adds a call whose response named the server's time, cut to the resolution.
@@ -32,5 +45,8 @@ func (e *Estimator) AddSample(start, end, server time.Time, resolution time.Dura
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.ahead, e.hasSample = min(max(e.ahead, least), most), true
+	e.ahead = min(max(e.aheadAt(end), least), most)
+	e.hasSample = true
+	e.sampledAt = end
+	e.sampledAtWall = end.Round(0)
 }

@@ -92,7 +92,7 @@ func (t *Table) queueInsert(ctx context.Context, batch *pgx.Batch, e audit.Entry
 
 const sweepBatchSQL = `WITH deleted AS (
 	DELETE FROM claimonce_audit WHERE (time, id) IN (
-		SELECT time, id FROM claimonce_audit WHERE time < now() - $1::interval ORDER BY time LIMIT $2) RETURNING 1
+		SELECT time, id FROM claimonce_audit WHERE time < now() - $2::interval ORDER BY time LIMIT $1) RETURNING 1
 ) SELECT count(*), count(*) FROM deleted`
 
 // Sweep deletes the entries that are older than retention by the database's clock, 1,000 with each statement.

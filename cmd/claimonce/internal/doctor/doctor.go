@@ -121,8 +121,8 @@ func (c *checker) openSource(ctx context.Context) (queue.Source, error) {
 	return source, err
 }
 
-// checkClockSkew compares this machine's clock with the store's. A worker whose clock is off by more than margin
-// refuses to take over a dead worker's claim, because that claim may not really have expired.
+// checkClockSkew compares this machine's clock with the store's. A worker cannot tell which of them is wrong, so it
+// takes over a dead worker's claim only when that has expired by both.
 func (c *checker) checkClockSkew(margin time.Duration) {
 	clockSkew := c.Store.Describe().ClockSkew
 	if clockSkew == nil {
@@ -131,8 +131,8 @@ func (c *checker) checkClockSkew(margin time.Duration) {
 	if ahead, known := clockSkew(); known {
 		c.markChecked("this machine's clock")
 		c.addErrorFindingIf(ahead.Abs() > margin,
-			fmt.Sprintf("this machine's clock is off by %v, so a worker here would never take over", ahead),
-			"set the clock, for example with NTP")
+			fmt.Sprintf("the clocks of this machine and the store differ by %v, which delays takeovers", ahead.Abs()),
+			"synchronize both clocks, for example with NTP")
 	}
 }
 

@@ -130,7 +130,7 @@ func (c *checker) checkAgeWithinDedupeWindow(
 	if err != nil {
 		return fmt.Errorf("%s: %w", deadletter.MalformedCreatedAt, err)
 	}
-	limits, now := eng.Rules(), eng.Now()
+	limits, now := eng.Rules(), eng.LaterNow()
 	tooOld := limits.CheckWithinWindow(created, now)
 	if tooOld == nil {
 		return nil

@@ -82,7 +82,7 @@ func openPostgres(ctx context.Context, pool *pgxpool.Pool, cfg dedupe.Config) (d
 	return database{fakeTimeStore{records}, client, table}, err
 }
 
-// fakeTimeStore hides the server's real clock, because a worker claims nothing while its own clock differs.
+// fakeTimeStore hides the server's real clock, because a lease lasts until it has ended by both clocks.
 type fakeTimeStore struct{ *postgres.Store }
 
 func (s fakeTimeStore) Describe() store.Capabilities {

@@ -169,12 +169,12 @@ func UnescapeText(s string) (string, error) {
 const BatchSize = 1000
 
 // Sweep deletes expired rows, because PostgreSQL has no TTL. It repeats a statement until it finds less than a full
-// batch. The statement gets arg as $1 and the batch size as $2. It returns how many rows it found and how many it
+// batch. The statement gets the batch size as $1, followed by args. It returns how many rows it found and how many it
 // deleted.
-func (t *Table) Sweep(ctx context.Context, statement string, arg any) (total int, err error) {
+func (t *Table) Sweep(ctx context.Context, statement string, args ...any) (total int, err error) {
 	for {
 		var found, deleted int
-		if err := t.Query(ctx, t.Pool, statement, []any{arg, BatchSize}, &found, &deleted); err != nil {
+		if err := t.Query(ctx, t.Pool, statement, append([]any{BatchSize}, args...), &found, &deleted); err != nil {
 			return total, err
 		}
 		total += deleted

@@ -1,0 +1,295 @@
+package simulation_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memstore"
+)
+
+// This file runs two workers on one record, with wrong clocks. A random run hardly ever meets the moment at which a
+// lease or a key ends. So each test aims at one such moment, and tries every pair of clock settings: the first worker
+// claims under one, and then the clocks jump to the other.
+
+const (
+	clockError = 10 * time.Minute // more than a lease and maxLatency together
+	// The fastest and the slowest clock differ by up to two errors, and a recovery may be late by as much.
+	maxClockDelay = 2 * clockError
+
+	defaultLease   = time.Minute
+	redeliverEvery = 20 * time.Second
+	shortWindow    = 2 * memory
+)
+
+// A clockSetting says how far each clock is ahead of the true time.
+type clockSetting struct{ store, first, second time.Duration }
+
+// clockSettings returns the settings that docs/guarantees.md allows: each worker has a right clock, or the store has.
+func clockSettings() []clockSetting {
+	all := []clockSetting{{store: clockError}, {store: -clockError}}
+	offsets := []time.Duration{0, clockError, -clockError}
+	for _, first := range offsets {
+		for _, second := range offsets {
+			all = append(all, clockSetting{first: first, second: second})
+		}
+	}
+	return all
+}
+
+// A clockRun is one operation, two workers, and a provider that counts its payments.
+type clockRun struct {
+	t             *testing.T
+	records       *memstore.Store
+	key           dedupe.Key
+	first, second *dedupe.Client
+	clocks        atomic.Pointer[clockSetting]
+	jump          func() // moves the clocks to their second setting
+	payments      atomic.Int32
+}
+
+func forAllClocks(t *testing.T, test func(*testing.T, *clockRun)) {
+	t.Helper()
+	for _, before := range clockSettings() {
+		for _, after := range clockSettings() {
+			synctest.Test(t, func(t *testing.T) {
+				r := &clockRun{t: t, records: memstore.New(), key: dedupe.Key{Operation: operationName, ID: "k"}}
+				r.clocks.Store(&before)
+				r.jump = func() { r.clocks.Store(&after) }
+				r.first = r.newWorker(func(c *clockSetting) time.Duration { return c.first })
+				r.second = r.newWorker(func(c *clockSetting) time.Duration { return c.second })
+				test(t, r)
+				if t.Failed() {
+					t.Logf("the clocks were %s, and then %s", before, after)
+				}
+			})
+		}
+	}
+}
+
+func (c clockSetting) String() string {
+	return fmt.Sprintf("(store %v, first worker %v, second worker %v)", c.store, c.first, c.second)
+}
+
+func (r *clockRun) newWorker(ahead func(*clockSetting) time.Duration) *dedupe.Client {
+	view := &workerView{Store: r.records, clocks: func() (own, ofStore time.Duration) {
+		c := r.clocks.Load()
+		return ahead(c), c.store
+	}}
+	client, err := dedupe.NewClient(view, dedupe.Config{Window: shortWindow, ReconcileGroup: "payouts"})
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return client
+}
+
+// deliver gives the message to a worker. Its handler has one step, which takes so long and then pays.
+func (r *clockRun) deliver(to *dedupe.Client, by dedupe.Recovery, takes time.Duration, opts ...dedupe.Option) error {
+	_, err := dedupe.Do(r.t.Context(), to, r.key, []byte("null"), by,
+		func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
+				time.Sleep(takes)
+				r.payments.Add(1)
+				return "payment", nil
+			})
+		}, opts...)
+	return err
+}
+
+// redeliver gives the message to the second worker until that succeeds, and fails if that takes longer than limit.
+func (r *clockRun) redeliver(by dedupe.Recovery, limit time.Duration) {
+	for began := time.Now(); ; time.Sleep(redeliverEvery) {
+		err := r.deliver(r.second, by, 0)
+		if err == nil {
+			return
+		}
+		if time.Since(began) > limit {
+			r.t.Errorf("got %v after %v, want a completed operation", err, limit)
+			return
+		}
+	}
+}
+
+// crashInStep lets the first worker begin its step and die.
+func (r *clockRun) crashInStep(by dedupe.Recovery) {
+	eng, err := dedupetest.EngineOf(r.first).WithRecovery(engine.RecoveryPolicyOf(by))
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	req, err := eng.NewClaimRequest(r.key, []byte("null"))
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	claim, err := eng.Claim(r.t.Context(), req)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	ctx, _ := claim.Operation.StartRenewing(r.t.Context())
+	_, _ = dedupe.Step(ctx, engine.WrapOpaque[dedupe.Operation](claim.Operation), "pay",
+		func(context.Context, string) (string, error) { return "", context.DeadlineExceeded })
+	claim.Operation.StopRenewing()
+}
+
+func (r *clockRun) lookup() dedupe.Recovery {
+	return reconcile.Lookup(maxLatency, reconcile.Step("pay",
+		func(context.Context, reconcile.Query) (string, bool, error) {
+			return "payment", r.payments.Load() > 0, nil
+		}))
+}
+
+func (r *clockRun) wantOnePayment() {
+	if got := r.payments.Load(); got != 1 {
+		r.t.Errorf("got %d payments, want 1", got)
+	}
+}
+
+func TestWrongClocksEndNoLiveLease(t *testing.T) {
+	t.Parallel()
+	forAllClocks(t, func(t *testing.T, r *clockRun) {
+		const handlerTime = 3 * defaultLease
+		var first sync.WaitGroup
+		first.Go(func() {
+			if err := r.deliver(r.first, dedupe.AtLeastOnce(), handlerTime); err != nil {
+				t.Errorf("got %v, want the owner to complete", err)
+			}
+		})
+		synctest.Wait()
+		time.AfterFunc(defaultLease/2, r.jump)
+		r.redeliver(dedupe.AtLeastOnce(), handlerTime)
+		first.Wait()
+		r.wantOnePayment()
+	})
+}
+
+func TestWrongClocksBlockNoTakeover(t *testing.T) {
+	t.Parallel()
+	forAllClocks(t, func(_ *testing.T, r *clockRun) {
+		r.crashInStep(dedupe.AtLeastOnce())
+		r.jump()
+		r.redeliver(dedupe.AtLeastOnce(), defaultLease+maxClockDelay+redeliverEvery/2)
+		r.wantOnePayment()
+	})
+}
+
+// The dead worker's request takes effect at the last moment that maxLatency allows.
+func TestWrongClocksShortenNoMaxLatency(t *testing.T) {
+	t.Parallel()
+	forAllClocks(t, func(t *testing.T, r *clockRun) {
+		r.crashInStep(r.lookup())
+		var background sync.WaitGroup
+		background.Go(func() {
+			time.Sleep(defaultLease + maxLatency)
+			r.payments.Add(1)
+		})
+		r.jump()
+		reconciler, err := reconcile.New(r.second, operationName, r.lookup(), reconcile.Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		background.Go(func() { _ = reconciler.Run(ctx) })
+		r.redeliver(r.lookup(), defaultLease+maxLatency+maxClockDelay+redeliverEvery)
+		stop()
+		background.Wait()
+		r.wantOnePayment()
+	})
+}
+
+// The dead worker has paid, and its message returns when the provider has just forgotten the key.
+func TestWrongClocksExtendNoKeyTTL(t *testing.T) {
+	t.Parallel()
+	for name, by := range map[string]dedupe.Recovery{
+		"SameKey":              dedupe.SameKey(memory),
+		"SameKey under Lookup": reconcile.Lookup(maxLatency, reconcile.SameKey("pay", memory)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			forAllClocks(t, func(t *testing.T, r *clockRun) {
+				r.crashInStep(by)
+				r.jump()
+				time.Sleep(memory + time.Second)
+				if err := r.deliver(r.second, by, 0); !errors.Is(err, dedupe.ErrOutcomePending) {
+					t.Errorf("got %v, want an unknown outcome", err)
+				}
+			})
+		})
+	}
+}
+
+// A duplicate comes at the end of the window. Another comes just after it, when the store has deleted the record.
+func TestWrongClocksShortenNoWindow(t *testing.T) {
+	t.Parallel()
+	forAllClocks(t, func(t *testing.T, r *clockRun) {
+		created := time.Now()
+		if err := r.deliver(r.first, dedupe.AtMostOnce(), 0); err != nil {
+			t.Fatal(err)
+		}
+		r.jump()
+		time.Sleep(shortWindow)
+		r.redeliver(dedupe.AtMostOnce(), 0)
+		r.records.Delete(r.key)
+		createdAt := dedupe.CreatedAt(created.Add(-r.clocks.Load().second)) // as that worker sees it
+		if err := r.deliver(r.second, dedupe.AtMostOnce(), 0, createdAt); !errors.Is(err, dedupe.ErrOlderThanWindow) {
+			t.Errorf("got %v, want that the message is too old", err)
+		}
+		r.wantOnePayment()
+	})
+}
+
+// A workerView is the store as one worker sees it. Like [clocked], it moves the times of records on their way, because
+// a bubble has only one clock.
+type workerView struct {
+	*memstore.Store
+
+	clocks func() (own, ofStore time.Duration)
+}
+
+func (v *workerView) Describe() store.Capabilities {
+	caps := v.Store.Describe()
+	caps.ClockSkew = func() (time.Duration, bool) {
+		own, ofStore := v.clocks()
+		return own - ofStore, true
+	}
+	return caps
+}
+
+func (v *workerView) Load(ctx context.Context, key store.Key) (store.Record, error) {
+	rec, err := v.Store.Load(ctx, key)
+	own, _ := v.clocks()
+	return shifted(rec, -own), err
+}
+
+func (v *workerView) CompareAndSwap(
+	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
+) (store.Record, error) {
+	own, _ := v.clocks()
+	if _, ok := expect.Revision(); !ok {
+		expect = store.AbsentAt(time.Unix(expect.ExpiredBy(), 0).Add(own))
+	}
+	current, err := v.Store.CompareAndSwap(ctx, key, expect, shifted(next, own))
+	return shifted(current, -own), err
+}
+
+func shifted(rec store.Record, by time.Duration) store.Record {
+	rec = rec.Clone()
+	all := append(times(&rec), &rec.Downstream.KeyExpiresAt, &rec.EndedAt)
+	for i := range rec.Steps {
+		all = append(all, &rec.Steps[i].StartedAt)
+	}
+	for _, t := range all {
+		if !t.IsZero() {
+			*t = t.Add(by)
+		}
+	}
+	return rec
+}
