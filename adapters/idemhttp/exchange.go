@@ -41,7 +41,11 @@ func (rt *protectedRoute) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	// Canceling a handler in mid-payment would make the outcome unknown.
 	// So it runs on, and the retry gets its response.
-	p := x.serve(context.WithoutCancel(r.Context()))
+	ctx := context.WithoutCancel(r.Context())
+	p := x.serve(ctx)
+	if x.cfg.Webhook != nil {
+		x.logIfWebhookRejected(ctx, p)
+	}
 	if p == nil {
 		return
 	}
@@ -57,7 +61,7 @@ func (rt *protectedRoute) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // serve claims the request's key, and then runs the handler, replays the record or rejects the request.
 func (pr *protectedRequest) serve(ctx context.Context) *problemResponse {
 	pr.key.Operation = pr.operation
-	body, p := pr.readKeyAndBody(ctx)
+	body, p := pr.readKeyAndBody()
 	if p != nil {
 		return p
 	}

@@ -18,6 +18,7 @@ type problemResponse struct {
 	status       int
 	code, detail string
 	retryAfter   time.Duration // 0 if a retry cannot help
+	logAdvice    string        // for the server's log; the client never sees it
 }
 
 func nonRetryableProblem(status int, code, detail string) *problemResponse {
@@ -25,7 +26,9 @@ func nonRetryableProblem(status int, code, detail string) *problemResponse {
 }
 
 func retryableProblem(status int, code, detail string, after time.Duration) *problemResponse {
-	return &problemResponse{status, code, detail + " Retry with the same key.", max(after, time.Second)}
+	return &problemResponse{
+		status: status, code: code, detail: detail + " Retry with the same key.", retryAfter: max(after, time.Second),
+	}
 }
 
 func outcomePendingProblem(wait time.Duration) *problemResponse {

@@ -3,7 +3,6 @@ package idemhttp
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -44,12 +43,12 @@ func rejectGRPCAndGraphQL(r *http.Request) *problemResponse {
 }
 
 // readKeyAndBody returns the body of a request that has a valid key.
-func (pr *protectedRequest) readKeyAndBody(ctx context.Context) ([]byte, *problemResponse) {
+func (pr *protectedRequest) readKeyAndBody() ([]byte, *problemResponse) {
 	if p := rejectGRPCAndGraphQL(pr.r); p != nil {
 		return nil, p
 	}
 	if pr.cfg.Webhook != nil {
-		return pr.readVerifiedWebhook(ctx)
+		return pr.readVerifiedWebhook()
 	}
 	if p := pr.readTenantKeyAndTime(); p != nil {
 		return nil, p

@@ -97,16 +97,15 @@ func (w *WebhookConfig) validate() error {
 }
 
 // readVerifiedWebhook returns the body of a request that is signed, has a key and is not too old.
-func (pr *protectedRequest) readVerifiedWebhook(ctx context.Context) ([]byte, *problemResponse) {
+func (pr *protectedRequest) readVerifiedWebhook() ([]byte, *problemResponse) {
 	body, err := pr.readBody()
 	if err != nil {
 		return nil, badBodyProblem(err)
 	}
 	if err := pr.cfg.Webhook.Verify(pr.rewindBody(body), body); err != nil { // The error may quote a signature.
-		pr.engine.Config().Logger.WarnContext(ctx, "a webhook's signature was rejected; check the secret",
-			"operation", pr.operation, "err_type", fmt.Sprintf("%T", err))
-		return nil, nonRetryableProblem(http.StatusUnauthorized, "signature_invalid",
-			"The request's signature is not valid.")
+		p := nonRetryableProblem(http.StatusUnauthorized, "signature_invalid", "The request's signature is not valid.")
+		p.logAdvice = fmt.Sprintf("check the secret; Webhook.Verify returned a %T", err)
+		return nil, p
 	}
 	pr.rewindBody(body) // Config.Tenant may read the body too.
 	if p := pr.readTenant(); p != nil {
@@ -127,14 +126,31 @@ func (pr *protectedRequest) readVerifiedWebhook(ctx context.Context) ([]byte, *p
 		return nil, badCreatedAtProblem("The event's time cannot be read.")
 	}
 	if created.After(pr.engine.Now().Add(rules.MaxCreatedAtSkew)) {
-		pr.engine.Config().Logger.ErrorContext(ctx,
-			"a webhook's time is more than a day ahead; make Webhook.CreatedAt "+
-				"return when the event happened, and check its unit: milliseconds need time.UnixMilli",
-			"operation", pr.operation)
-		return nil, badCreatedAtProblem("The event's time is more than a day ahead.")
+		p := badCreatedAtProblem("The event's time is more than a day ahead.")
+		p.logAdvice = "its time is more than a day ahead; make Webhook.CreatedAt return when the event happened, " +
+			"and check its unit: milliseconds need time.UnixMilli"
+		return nil, p
 	}
 	pr.createdAt = &created
 	return body, nil
+}
+
+// logIfWebhookRejected logs each response but a 2xx, because a sender gives up silently. p is nil if the sender gets
+// the handler's response. The problem's detail stays out of the log, because it may quote the body.
+func (pr *protectedRequest) logIfWebhookRejected(ctx context.Context, p *problemResponse) {
+	var attrs []any
+	if p != nil && p.status >= http.StatusMultipleChoices {
+		attrs = append(attrs, "status", p.status, "problem", p.code)
+		if p.logAdvice != "" {
+			attrs = append(attrs, "advice", p.logAdvice)
+		}
+	}
+	if pr.response.status >= http.StatusMultipleChoices {
+		attrs = append(attrs, "handler_status", pr.response.status)
+	}
+	if len(attrs) > 0 {
+		pr.logWarning(ctx, "a webhook was rejected", attrs...)
+	}
 }
 
 // rewindBody makes the request's body readable again. If a function parsed a drained body, the handler would get an
@@ -174,7 +190,6 @@ func (pr *protectedRequest) webhookStatusError(ctx context.Context) error {
 			"and keep routers and logins outside the middleware", "status", status)
 		return dedupe.Unknown(handlerStatusError(status))
 	}
-	pr.logWarning(ctx, "a webhook's handler did not accept its event", "status", status)
 	if outcome == httpoutcome.Declined {
 		outcome = httpoutcome.NotCommitted
 	}

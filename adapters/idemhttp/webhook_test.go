@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strconv"
@@ -388,5 +389,40 @@ func TestWebhooksRejectionAfterALostLeaseProvesNothing(t *testing.T) {
 			h.PostAndWantResponse(pending)
 			h.WantStateAndRuns(store.StateUnknown, 1)
 		})
+	}
+}
+
+func TestEachRejectedWebhookIsLoggedOnceWithoutItsBody(t *testing.T) {
+	t.Parallel()
+	const event = `{"id":"e-1","card":"secret"}`
+	for _, c := range []struct {
+		signature, body string
+		status          int
+		want            string
+	}{
+		{"good", event, http.StatusNoContent, ""},
+		{"good", event, http.StatusTooEarly, "handler_status=425"},
+		{"secret", event, http.StatusNoContent, "status=401 problem=signature_invalid"},
+		{"good", `{"card":"secret"}`, http.StatusNoContent, "status=400 problem=idempotency_key_missing"},
+		{"good", `{"id":["secret"]}`, http.StatusNoContent, "status=400 problem=idempotency_key_malformed"},
+		{"good", strings.Repeat("secret", 1<<18), http.StatusNoContent, "status=413 problem=body_too_large"},
+	} {
+		var log strings.Builder
+		e, err := idemhttp.New(memstore.New(), idemhttp.Config{
+			SingleTenant: true, Dedupe: dedupe.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))},
+			Webhook: &idemhttp.WebhookConfig{Verify: signed, Key: idemhttp.KeyField("/id"), CreatedAt: justNow},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		respond := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(c.status) }
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/?signature="+c.signature,
+			strings.NewReader(c.body))
+		e.Once("event", dedupe.AtLeastOnce(), http.HandlerFunc(respond)).ServeHTTP(httptest.NewRecorder(), r)
+		got, lines := log.String(), min(len(c.want), 1)
+		leaks := strings.Contains(strings.ReplaceAll(got, "check the secret", ""), "secret")
+		if strings.Count(got, "\n") != lines || !strings.Contains(got, c.want) || leaks {
+			t.Errorf("got the log %q, want %d lines with %q and nothing of the request", got, lines, c.want)
+		}
 	}
 }
