@@ -262,6 +262,9 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, fo
 		back.Headers = appendHeader(back.Headers, deadletter.AttributeSentAt, dlqmeta.FormatTime(t))
 	}
 	if err := s.producer.produce(ctx, back); err != nil {
+		if isRecordError(err) {
+			err = fmt.Errorf("%w: %w", dlqmeta.ErrRedriveRejected, err)
+		}
 		return s.wrapError("redrive to the topic "+topic, err)
 	}
 	s.trackRedrive(r)

@@ -218,6 +218,9 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, queueURL string)
 	in := d.sendInputForCopy(queueURL, d.body, d.redriveAttributes(s.originalSentAt(d), m.Identity))
 	in.MessageSystemAttributes = d.traceAttribute()
 	if _, err := s.client.SendMessage(ctx, in); err != nil {
+		if isContentRejected(err) {
+			err = fmt.Errorf("%w: %w", dlqmeta.ErrRedriveRejected, err)
+		}
 		return s.wrapQueueError("redrive a message to", queueNameOf(queueURL), err)
 	}
 	return s.ack(ctx, m, nil)

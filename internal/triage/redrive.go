@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -39,6 +40,7 @@ type Redriver struct {
 //     So no error or crash loses a message.
 //   - No dead letter is sent before the audit trail has an entry for it.
 //   - No dead letter is sent if its record now allows a second effect that the preview did not show.
+//   - No dead letter overtakes one of its group whose redrive has failed.
 type DeadLetterBatch struct {
 	DeadLetters []DeadLetter // the oldest first; redrive them in this order
 	FilteredOut int          // how many dead letters were received but did not match the filter
@@ -53,6 +55,19 @@ type DeadLetterBatch struct {
 
 	client   *Client
 	redriver *Redriver
+	unsent   map[orderingKey]string // the id of each group's first dead letter whose redrive has failed
+}
+
+// An orderingKey names dead letters that must go back in order: a FIFO group, or a Kafka key of one topic.
+type orderingKey struct{ destination, group string }
+
+// errBehindUnsent keeps a group in order.
+var errBehindUnsent = errors.New("it would overtake an earlier message of its group, which was not sent")
+
+// ConcernsOneDeadLetter reports whether a redrive can go on after this error of [DeadLetterBatch.RedriveOne].
+// Any other error, such as an outage or a missing permission, would fail the rest too.
+func ConcernsOneDeadLetter(err error) bool {
+	return errors.Is(err, dlqmeta.ErrRedriveRejected) || errors.Is(err, errBehindUnsent)
 }
 
 // RedriveOptions adds dead letters to a redrive that would otherwise stay.
@@ -75,10 +90,24 @@ func (l DeadLetter) ShouldRedrive(opts RedriveOptions) bool {
 // The error wraps [dedupe.ErrNotAllowed] if the dead letter must stay.
 // It wraps [queue.ErrNotHeld] if the batch no longer holds the dead letter.
 // It wraps [store.ErrConflict] if the record has changed since the poll, and now allows a second effect.
+// After any error, later dead letters of the same FIFO group or Kafka key stay too. See [ConcernsOneDeadLetter].
 func (b *DeadLetterBatch) RedriveOne(ctx context.Context, l DeadLetter, by Actor, opts RedriveOptions) error {
 	if !l.ShouldRedrive(opts) {
 		return fmt.Errorf("%w %s: %s", dedupe.ErrNotAllowed, l.Record.State, l.Explanation)
 	}
+	key := orderingKey{l.Destination, cmp.Or(l.Message.Group, string(l.Message.RecordKey))}
+	if first, ok := b.unsent[key]; ok && first != l.Message.ID {
+		return errBehindUnsent
+	}
+	delete(b.unsent, key)
+	err := b.auditAndSend(ctx, l, by)
+	if err != nil && key.group != "" {
+		b.unsent[key] = l.Message.ID
+	}
+	return err
+}
+
+func (b *DeadLetterBatch) auditAndSend(ctx context.Context, l DeadLetter, by Actor) error {
 	b.extendVisibilityIfDue(ctx)
 	if err := b.client.WriteIntentAuditEntry(ctx, by, string(ActionRedrive), l.Record); err != nil {
 		return err
@@ -189,6 +218,7 @@ func (c *Client) ReceiveDeadLetters(
 	s.Limit = cmp.Or(max(s.Limit, 0), defaultReceiveLimit)
 	s.IdleTimeout = cmp.Or(max(s.IdleTimeout, 0), defaultIdleTimeout)
 	b := &DeadLetterBatch{Destination: redriver.Name, FIFO: redriver.FIFO, client: c, redriver: &redriver}
+	b.unsent = map[orderingKey]string{}
 	if redriver.HoldTime > 0 {
 		b.HeldUntil = time.Now().Add(redriver.HoldTime)
 	}

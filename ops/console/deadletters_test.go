@@ -55,6 +55,30 @@ func TestARedriveStopsAtAnErrorAndKeepsTheDeadLetters(t *testing.T) {
 	})
 }
 
+// rejectsFirst is a queue for which the dead letter with the key "first" is too large.
+type rejectsFirst struct{ admin.Queue }
+
+func (q rejectsFirst) OpenRedriver(ctx context.Context) (*admin.Redriver, error) {
+	route, err := q.Queue.OpenRedriver(ctx)
+	send := route.Send
+	route.Send = func(ctx context.Context, m *queue.Message) error {
+		if strings.HasSuffix(string(m.Body), "first") {
+			return dlqmeta.ErrRedriveRejected
+		}
+		return send(ctx, m)
+	}
+	return route, err
+}
+
+func TestARedriveGoesOnAfterADeadLetterThatTheBrokerRejects(t *testing.T) {
+	scene(t, func(t *testing.T, w *testEnv) {
+		w.Queue.AddDeadLetters("first", "second")
+		receiveDeadLetters(w).Submit("Preview the redrive").Submit("Do all 2", "reason=fixed", "count=2").
+			WantHTML("1 done, 1 skipped", "stays in the dead-letter queue")
+		consoletest.WantEqual(t, "redriven", fmt.Sprint(w.Queue.Sent), "[second]")
+	}, func(c *console.Config) { c.Client.Queues["refund"] = rejectsFirst{c.Client.Queues["refund"]} })
+}
+
 func TestTheDeadLetterOfAnEndedOperationStaysUntilARetryIsAllowed(t *testing.T) {
 	t.Parallel()
 	for state, choice := range map[store.State]string{

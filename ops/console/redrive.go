@@ -159,6 +159,9 @@ func (c *Console) redriveOne(
 	if errors.Is(err, store.ErrConflict) {
 		return changed
 	}
+	if triage.ConcernsOneDeadLetter(err) {
+		return skippedRowResult(key, "It stays in the dead-letter queue: "+err.Error())
+	}
 	result := rowResultFromError(key, "It is back in the queue for a worker to take.", err)
 	if result.Tone != toneBad {
 		dlq.deadLetters = slices.DeleteFunc(dlq.deadLetters, func(held deadLetter) bool {

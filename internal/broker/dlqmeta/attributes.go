@@ -1,6 +1,7 @@
 package dlqmeta
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -104,3 +105,7 @@ func ParseTime(name, value string) (time.Time, error) {
 	}
 	return t, nil
 }
+
+// ErrRedriveRejected means that the broker has rejected the copy of one dead letter, as for its size.
+// Other dead letters can still be sent.
+var ErrRedriveRejected = errors.New("the broker rejects this message")

@@ -1,0 +1,112 @@
+package main
+
+import (
+	"crypto/rand"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/queue"
+)
+
+// The redrive adds attributes, so a message of the queue's full size no longer fits.
+func TestRedriveGoesOnAfterAMessageThatIsTooLargeExceptInItsGroup(t *testing.T) {
+	for suffix, want := range map[string][]string{"": {"other", "same"}, ".fifo": {"other"}} {
+		onCall(t, func(t *testing.T, h *harness) {
+			w := newWard(h)
+			w.suffix = suffix
+			w.queue["MaximumMessageSize"] = "1024"
+			if suffix != "" {
+				w.queue["FifoQueue"], w.dead["FifoQueue"] = "true", "true"
+			}
+			w.open()
+			for _, m := range [][2]string{{"a", strings.Repeat("x", 1000)}, {"a", "same"}, {"b", "other"}} {
+				in := &awssqs.SendMessageInput{
+					QueueUrl:    new("http://aws.invalid/000000000000/refunds-dlq" + suffix),
+					MessageBody: &m[1],
+					MessageAttributes: map[string]types.MessageAttributeValue{
+						queue.DefaultKeyAttribute: {DataType: new("String"), StringValue: new(m[1][:1])},
+					},
+				}
+				if suffix != "" {
+					in.MessageGroupId, in.MessageDeduplicationId = &m[0], new(rand.Text())
+				}
+				if _, err := awssqs.NewFromConfig(h.aws()).SendMessage(t.Context(), in); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(time.Second)
+			}
+			wantTexts(t, h.does("redrive -o refund --yes --queue refunds"+suffix, exitRejected),
+				"stays in the dead-letter queue")
+			var got []string
+			for _, m := range h.server.Messages("refunds" + suffix) {
+				got = append(got, m.Body)
+			}
+			slices.Sort(got)
+			if left := len(h.server.Messages("refunds-dlq" + suffix)); !slices.Equal(got, want) || left != 3-len(want) {
+				t.Errorf("got %q redriven and %d left, want %q and the rest", got, left, want)
+			}
+		})
+	}
+}
+
+func TestRedriveOnKafkaGoesOnAfterARecordThatIsTooLargeExceptForItsKey(t *testing.T) {
+	onCall(t, func(t *testing.T, h *harness) {
+		client, brokers := openTopics(h, "refunds", "refunds.dead")
+		limit := []kadm.AlterConfig{{Name: "max.message.bytes", Value: new("1024")}}
+		if _, err := kadm.NewClient(client).AlterTopicConfigs(t.Context(), limit, "refunds"); err != nil {
+			t.Fatal(err)
+		}
+		var large []byte
+		for i := range int64(2000) { // A repeated text would fit once it is compressed.
+			large = strconv.AppendInt(large, i, 10)
+		}
+		for _, m := range [][2]string{{"a", string(large)}, {"a", "same"}, {"b", "other"}} {
+			r := &kgo.Record{Topic: "refunds.dead", Key: []byte(m[0]), Value: []byte(m[1])}
+			r.Headers = []kgo.RecordHeader{{Key: queue.DefaultKeyAttribute, Value: []byte(m[1][:1])}}
+			if err := client.ProduceSync(t.Context(), r).FirstErr(); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+		}
+		out := h.does("redrive -o refund --topic refunds --dead-letters refunds.dead --yes --brokers "+brokers,
+			exitRejected)
+		wantTexts(t, out, kerr.MessageTooLarge.Message, "would overtake", "redriven to refunds: 1")
+		if !t.Failed() { // Otherwise the poll would wait forever.
+			h.wantRedriven(client, "o")
+		}
+	})
+}
+
+// The tools guess that a queue has an SNS envelope. That must not block the raw messages of a worker without one.
+func TestRedriveSendsRawAndWrappedDeadLettersAsTheyCame(t *testing.T) {
+	const notification = `{"Type":"Notification","TopicArn":"t","MessageId":"m","Message":"1",` +
+		`"MessageAttributes":{"Idempotency-Key":{"Type":"String","Value":"inside"}}}`
+	for _, c := range []struct{ key, body, shown string }{
+		{"", notification, "inside"},
+		{"outside", notification, "outside"},
+		{"", `{"id":"in the body"}`, "1 to redrive"},
+	} {
+		onCall(t, func(t *testing.T, h *harness) {
+			newWard(h).open()
+			in := newSQSSendInput("http://aws.invalid/000000000000/refunds-dlq",
+				outgoingMessage{key: c.key, body: c.body})
+			if _, err := awssqs.NewFromConfig(h.aws()).SendMessage(t.Context(), in); err != nil {
+				t.Fatal(err)
+			}
+			wantTexts(t, h.does("redrive -o refund --default-operation refund --queue refunds --yes", 0), c.shown)
+			got := h.server.Messages("refunds")
+			if len(got) != 1 || got[0].Body != c.body || got[0].Attributes[queue.DefaultKeyAttribute] != c.key {
+				t.Errorf("got %+v, want %s with the key attribute %q", got, c.body, c.key)
+			}
+		})
+	}
+}
