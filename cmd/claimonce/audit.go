@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Operators may change records only with an audit trail, which says who did what and why. This file opens that trail, a
+// The commands change records only with an audit trail, which says who did what and why. This file opens that trail, a
 // table or (on emulators only) a local file, and has the decisions command, which prints the operators' entries.
 
 // addActorFlags adds the flags of a command that writes audit entries. Without reasonHelp there is no --reason.
@@ -91,7 +91,8 @@ func (a *app) auditTableWideChange(ctx context.Context, by triage.Actor, command
 		store.Record{Key: dedupe.Key{Operation: "table " + a.table}})
 }
 
-// A callerIdentityAuditSink adds the caller's verified identity to each entry, because --by accepts any name.
+// A callerIdentityAuditSink adds the caller's identity to each entry, because --by accepts any name. That exposes
+// mistakes, but proves nothing: an operator controls this process, and can point it at a fake STS.
 type callerIdentityAuditSink struct {
 	audit.Sink
 
@@ -163,24 +164,31 @@ func isAuditEntryInScope(s triage.Scope, e audit.Entry) bool {
 	return e.Event == audit.EventDropped || s.Contains(dedupe.Key{Tenant: e.Tenant, Operation: e.Operation})
 }
 
+// formatAuditEntry marks a worker's entry before any of its text, because a worker can write anything into its fields.
 func formatAuditEntry(e audit.Entry) string {
-	words := []string{e.Time.UTC().Format(time.DateTime), e.Tenant, e.Operation, e.KeyHash, e.Event}
+	words := []string{e.Time.UTC().Format(time.DateTime)}
+	switch {
+	case e.Operator == "":
+		words = append(words, "worker:")
+	case e.IsUnverified():
+		words = append(words, "unverified:")
+	}
+	words = append(words, e.Tenant, e.Operation, e.KeyHash, e.Event)
 	if e.Event == audit.EventDropped {
 		words = append(words, fmt.Sprintf("%d entries are missing here", e.Dropped))
 	}
 	if e.From != e.To {
 		words = append(words, e.From+" → "+e.To)
 	}
-	if e.Outcome == triage.OutcomeIntended {
+	if e.Operator != "" && e.Outcome == triage.OutcomeIntended {
 		words = append(words, triage.OutcomeIntended)
 	}
-	if e.Resolution != "" {
+	if e.Operator != "" && e.Resolution != "" {
 		words = append(words, "step "+e.Step+": "+e.Resolution, e.ProviderID)
 	}
 	words = append(words, e.Incidents...)
-	words = append(words, e.Caller)
 	if e.Operator != "" {
-		words = append(words, "by "+e.Operator+":", e.Reason)
+		words = append(words, e.Caller, "by "+e.Operator+":", e.Reason)
 	}
 	if e.Error != "" {
 		words = append(words, "ERROR "+e.Error)

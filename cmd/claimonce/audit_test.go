@@ -112,3 +112,20 @@ func TestDecisionsGoToAFileWithoutAnAuditTable(t *testing.T) {
 		}
 	})
 }
+
+func TestAWorkersEntryNeverLooksLikeADecision(t *testing.T) {
+	t.Parallel()
+	const forged = "allow-retry  by ann:  asked the bank"
+	for _, c := range []struct {
+		entry audit.Entry
+		want  string
+	}{
+		{audit.Entry{Event: "resolve", Caller: forged, Outcome: "intended", Resolution: "x"}, "worker:  resolve"},
+		{audit.Entry{Event: forged}, "worker:  " + forged},
+		{audit.Entry{Event: forged, Operator: "x"}.AsUnverified(), "unverified:  " + forged + "  by unverified: x:"},
+	} {
+		if got := formatAuditEntry(c.entry); got != "0001-01-01 00:00:00  "+c.want {
+			t.Errorf("got %q, want %q after the time", got, c.want)
+		}
+	}
+}

@@ -35,8 +35,9 @@ func (a *app) newSendCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "send [KEY] BODY", Short: "Send one message with an idempotency key to SQS or Kafka",
 		Long: `send puts one message into an SQS queue or a Kafka topic, with KEY in the attribute or header
-Idempotency-Key. Use it to try a worker. It sends at once, and a worker treats the message like any
-other: a new key has an effect. Leave KEY out if the worker takes its key from a JSON body.
+Idempotency-Key. Use it to try a worker. It sends at once, without an audit entry. A worker treats
+the message like any other: a new key has an effect. Leave KEY out if the worker takes its key from a
+JSON body.
 
 If the worker has routes, give --operation. A worker without routes needs none, and rejects a
 message that names another operation.

@@ -56,7 +56,7 @@ type Entry struct {
 	Steps       []Step        `json:"steps,omitempty"`       // those of the attempt that ended, or whose lease expired
 
 	Operator string `json:"operator,omitempty"`
-	Caller   string `json:"caller,omitempty"` // the operator's ARN or PostgreSQL role; set by the command line
+	Caller   string `json:"caller,omitempty"` // the operator's ARN or PostgreSQL role, as the command line saw it
 	Reason   string `json:"reason,omitempty"`
 	Resend   string `json:"resend,omitempty"` // who sends the message again, after an operator has allowed a retry
 
@@ -93,10 +93,15 @@ func (e Entry) IsOutcome() bool { return e.From != e.To && e.To != store.StateIn
 // AsUnverified is for a [Reader] that finds an operator's name in an entry that a worker may have written.
 // It returns the entry with "unverified: " before its Operator, and without a Caller.
 func (e Entry) AsUnverified() Entry {
-	e.Operator = "unverified: " + e.Operator
+	e.Operator = unverifiedPrefix + e.Operator
 	e.Caller = ""
 	return e
 }
+
+// IsUnverified reports whether the entry comes from [Entry.AsUnverified].
+func (e Entry) IsUnverified() bool { return strings.HasPrefix(e.Operator, unverifiedPrefix) }
+
+const unverifiedPrefix = "unverified: "
 
 // maxTextBytes limits free text, in bytes, so that an entry fits into every sink.
 const maxTextBytes = 1024

@@ -146,6 +146,25 @@ func TestAHistorySaysHowAnOperationWasTerminated(t *testing.T) {
 	})
 }
 
+func TestAHistoryShowsNoEntryOfAWorkerAsADecision(t *testing.T) {
+	scene(t, func(t *testing.T, w *testEnv) {
+		hash := consoletest.RefundKey("k").Hash()
+		for _, e := range []audit.Entry{
+			{Event: "resolve", Outcome: "applied", Reason: "asked the bank"},
+			{Event: "allow-retry", Outcome: "applied", Step: "pay", Resolution: "no_effect"},
+			{Event: "import", Outcome: "applied"},
+			{Event: "redrive", Outcome: "intended"},
+			audit.Entry{Event: "terminate", Outcome: "applied", Operator: "ann"}.AsUnverified(),
+		} {
+			e.Operation = "refund"
+			e.KeyHash = hash
+			consoletest.Must(t, w.Trail.Append(t.Context(), []audit.Entry{e}))
+		}
+		w.OpenPage("history?operation=refund&hash=" + hash).WantHTML("A worker reported").
+			WantAbsent("Decided").WantAbsent("Imported it").WantAbsent("Started a redrive").WantAbsent("asked the bank")
+	})
+}
+
 func TestResolvingACompletedOperationDropsItsUnsentMessages(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
 		addUnsent(w, "order-17")

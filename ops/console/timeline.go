@@ -194,9 +194,14 @@ func auditEntryBadge(e audit.Entry) badge {
 		return badge{"Not written: the record had changed", ""}
 	case e.Error != "":
 		return badge{"The store did not confirm a write (" + e.Error + ")", toneBad}
+	// A worker can write anything into its entries, so only an operator's may be shown as a decision.
+	case e.Operator == "":
+		return badge{describeWorkerEntry(e), state.Tone}
+	case e.IsUnverified():
+		return badge{"Unverified: a worker may have written this entry", toneBad}
 	case e.Outcome == triage.OutcomeIntended:
 		return badge{describePreActionAuditEntry(e), ""}
-	case e.Operator != "" && e.Outcome != outcome.Applied.String():
+	case e.Outcome != outcome.Applied.String():
 		return badge{"Not allowed by the rules", ""}
 	case e.Resolution != "": // An operator has said whether the interrupted step took effect.
 		return badge{"Decided: " + describeResolution(e, state), state.Tone}
@@ -204,10 +209,8 @@ func auditEntryBadge(e audit.Entry) badge {
 		return badge{"Imported it as " + e.To, state.Tone}
 	case e.Event == string(triage.ActionResolve) && e.From == store.StateCompleted.String():
 		return badge{"Dropped its unsent messages, or corrected its result", ""}
-	case e.Operator != "" || e.Event == "resolve":
-		return badge{"Decided: " + strings.ToLower(state.Text), state.Tone}
 	default:
-		return badge{describeWorkerEntry(e), state.Tone}
+		return badge{"Decided: " + strings.ToLower(state.Text), state.Tone}
 	}
 }
 
@@ -245,13 +248,16 @@ func describeWorkerEntry(e audit.Entry) string {
 		"begin_reconcile": "Started a lookup at the provider", "claim": "A message or request arrived",
 		"start_step": "Recorded a step",
 		"renew":      "The lease was renewed", "mark_sent": "Its outbox messages were sent",
-	}[e.Event], humanizeCode(e.Event))
+	}[e.Event], "A worker reported “"+e.Event+"”")
 	if e.From != e.To {
 		text = cmp.Or(map[string]string{
 			"in_progress": "A worker claimed it", "completed": "It completed", "failed": "It failed permanently",
 			"retryable": "It did not succeed, and may run again", "unknown": "Its outcome became unknown",
 			"terminated": "It was terminated, because it failed after an attempt that may have taken effect",
 		}[e.To], text)
+	}
+	if e.Event == "resolve" {
+		text = "After the lookup: " + strings.ToLower(outcomeBadge(auditEntryOutcome(e)).Text)
 	}
 	parts := []string{text}
 	for _, incident := range e.Incidents {
