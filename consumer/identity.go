@@ -28,7 +28,7 @@ func (r *route) readKeyAndCreationTime(m *queue.Message) (id messageIdentity, in
 	id.key = dedupe.Key{Tenant: r.cfg.Tenant.fixed, Operation: r.cfg.Operation}
 	// The source could not decode the message. That explains any missing attribute, so it comes first.
 	if m.DecodeErr != nil {
-		return id, asInvalidMessageError(deadletter.MalformedBody, m.DecodeErr)
+		return id, sourceDecodeError(m)
 	}
 	if m.Ignore { // The source knows that it asks for no work, as with S3's test event.
 		id.shouldIgnore = true
@@ -56,6 +56,14 @@ func (r *route) readKeyAndCreationTime(m *queue.Message) (id messageIdentity, in
 	}
 	id.createdAt, invalid = r.createdAt(m)
 	return id, invalid
+}
+
+// sourceDecodeError returns why the source could not decode a message, or nil.
+func sourceDecodeError(m *queue.Message) *invalidMessageError {
+	if errors.Is(m.DecodeErr, dedupe.ErrMissingKey) { // It is raw, on a queue with an envelope.
+		return asInvalidMessageError(deadletter.MissingKey, m.DecodeErr)
+	}
+	return asInvalidMessageError(deadletter.MalformedBody, m.DecodeErr)
 }
 
 // validateKey checks a key's characters. If a key from an attribute is malformed, the error suggests a KeyFunc, which

@@ -40,7 +40,8 @@ func KeyAttribute(name string, older ...string) KeySource {
 
 // KeyField reads the key from a JSON body. A pointer (RFC 6901), such as "/order/id", names a string or an integer.
 // The number 55.0, as some of AWS's events spell it, is the integer 55.
-// Several fields together make one key. With an envelope, pointers start at the body that the handler gets.
+// Several fields together make one key. With an envelope, pointers start at the body that the handler gets, and
+// raw messages are dead-lettered.
 //
 // Any id works, and different ids never share a key. Letters, digits and . : _ - / @ + = stay as they are, and other
 // bytes become %XX. Fields are joined by commas. A key above 255 characters is cut, and ends in ~ and a digest.

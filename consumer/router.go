@@ -68,7 +68,7 @@ func (r *router) routeForMessage(m *queue.Message) (to *route, invalid *invalidM
 	// The source could not decode the message, or says that it asks for no work. Its attributes may be unreadable, so
 	// only a sole route can own it.
 	case m.DecodeErr != nil || m.Ignore:
-		return r.onlyRoute(), asInvalidMessageError(deadletter.MalformedBody, m.DecodeErr)
+		return r.onlyRoute(), sourceDecodeError(m)
 	// A shortcut for the usual message without a type. The code below would find the same route, but build an error
 	// first.
 	case untyped != nil && r.key.lacksAttribute(m):

@@ -52,7 +52,7 @@ type Message struct {
 	// Hint may explain why a key or payload is missing, and what to do about it. It never quotes the message.
 	Hint string
 	// DecodeErr says why the source could not read the message. It never quotes the message.
-	// No handler may get such a message.
+	// No handler may get such a message. If it wraps dedupe.ErrMissingKey, a worker with other settings may accept it.
 	DecodeErr error
 	// DeadLetterReason is the reason code of a message that is or was a dead letter. It is empty if unknown.
 	DeadLetterReason string

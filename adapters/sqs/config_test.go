@@ -150,7 +150,7 @@ func TestBoundsThemselvesAreTaken(t *testing.T) {
 	aws1 := clientFor(sqs.Options{Region: "eu-west-1"})
 	for _, url := range []string{
 		"https://sqs.eu-west-1.amazonaws.com/123456789012/refunds",
-		"https://vpce-1.sqs.us-east-1.vpce.amazonaws.com/123456789012/refunds",
+		"https://vpce-1.sqs.eu-west-1.vpce.amazonaws.com/123456789012/refunds",
 	} {
 		if _, err := adapter.New(aws1, url, adapter.Config{}); err != nil {
 			t.Errorf("%s: %v", url, err)
@@ -197,5 +197,29 @@ func TestNewChangesNothingOfTheUsersClient(t *testing.T) {
 	}
 	if doer.n != 0 {
 		t.Errorf("New made %d calls, want none", doer.n)
+	}
+}
+
+func TestQueueOfAnotherRegionIsRejectedInEachSpelling(t *testing.T) {
+	t.Parallel()
+	client := sqs.New(sqs.Options{Region: "us-west-2"})
+	for host, region := range map[string]string{
+		"sqs.eu-west-1.amazonaws.com":                "eu-west-1",
+		"SQS.EU-WEST-1.amazonaws.com":                "eu-west-1",
+		"eu-west-1.queue.amazonaws.com":              "eu-west-1",
+		"queue.amazonaws.com":                        "us-east-1",
+		"sqs-fips.us-east-2.amazonaws.com":           "us-east-2",
+		"sqs.eu-west-1.api.aws":                      "eu-west-1",
+		"vpce-1a2b.sqs.eu-west-1.vpce.amazonaws.com": "eu-west-1",
+		"sqs.us-west-2.vpce.amazonaws.com":           "",
+		"sqs.eu-west-1.localhost.localstack.cloud":   "",
+		"emulator.eu-west-1.elb.amazonaws.com":       "",
+	} {
+		_, err := adapter.New(client, "https://"+host+"/123456789012/refunds", adapter.Config{})
+		if region != "" {
+			wantError(t, err, true, "in region "+region, "us-west-2")
+		} else if err != nil {
+			t.Errorf("%s: got %v, want no error", host, err)
+		}
 	}
 }

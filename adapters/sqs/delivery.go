@@ -200,7 +200,8 @@ func toQueueMessage(m *types.Message, d *delivery) *queue.Message {
 	// an old one. SQS's own timestamp starts anew when we dead-letter a message, or when SQS moves it to a FIFO
 	// dead-letter queue.
 	arrived := v.SentAt
-	d.source.cfg.Envelope.unwrap(v, d.body) // A wrapper, such as that of SNS, may hold an earlier time.
+	// An envelope may hold an earlier time.
+	d.source.cfg.Envelope.unwrap(v, d.body, *d.source.keyAttributes.Load())
 	if d.originalErr != nil {
 		v.DecodeErr = fmt.Errorf("sqs: it was a dead letter: %w", d.originalErr)
 	}
@@ -305,7 +306,7 @@ func firstReceiveTime(m *types.Message) time.Time {
 // Of an emulator's URL, only the name counts.
 func (s *Source) checkARNMatchesURL(arn string) error {
 	same := strings.HasSuffix(arn, ":"+queueNameOf(s.url))
-	if region := regionOf(s.url); region != "" {
+	if region := awsRegionOf(s.url); region != "" {
 		account := queueNameOf(strings.TrimSuffix(s.url, "/"+queueNameOf(s.url)))
 		same = strings.HasSuffix(arn, ":"+region+":"+account+":"+queueNameOf(s.url))
 	}

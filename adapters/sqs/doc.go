@@ -60,8 +60,9 @@
 // # Envelopes
 //
 // Without raw message delivery, SNS wraps body and attributes in a JSON envelope.
-// Pass [SNS] to [Queue] to accept both forms. If you forget, the message has no key and is rejected with a hint.
+// Pass [SNS] to [Queue] to remove it. If you forget, the message has no key and is rejected with a hint.
 // [EventBridge] and [S3] open the events of those services. A dead letter always keeps the envelope.
+// [Envelope] says which raw messages such a queue accepts.
 //
 // # Stopping
 //

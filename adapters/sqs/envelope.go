@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
 	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
 	"github.com/claimonce/claimonce/queue"
@@ -20,20 +21,29 @@ import (
 // with its idempotency key. The same key with another fingerprint is dead-lettered as key reuse.
 
 // Envelope says what a message's body is wrapped in. The zero value means no envelope: the body is the request.
+//
+// A customer's JSON can look like an envelope, so a body alone never decides whether it is one:
+//
+//   - A message that has its key as an SQS attribute (see consumer.KeyAttribute) is raw, and is never unwrapped.
+//     So a producer that sends raw messages must set that attribute on each of them.
+//   - Any other message must be an envelope, or it is dead-lettered as idempotency_key_missing.
+//   - With any other Key, such as consumer.KeyField or consumer.KeyFunc, raw messages are dead-lettered too.
+//
+// The same rules hold for an event inside an SNS notification, whose attributes then count as well.
 type Envelope int
 
 // SNS unwraps notifications from an SNS topic. Message becomes the body, and MessageAttributes become the attributes.
 // Timestamp becomes the time of sending if it is earlier.
 //
-// Any other body is taken as it is. So you can switch raw delivery on or off at any time, and a message keeps its key,
-// body and fingerprint. The exception is a payload that is itself a notification: raw delivery would unwrap it.
+// If the key is an attribute, you can switch raw delivery on or off at any time, and a message keeps its key, body and
+// fingerprint. With any other key, raw delivery must be off: see [Envelope].
 //
 // An ambiguous or partly unreadable notification is rejected. An attribute with different values inside and outside is
 // ambiguous, as in [queue.Message.Attribute]. The signature is not verified: the queue's policy decides who may send.
 // https://docs.aws.amazon.com/sns/latest/dg/sns-message-and-json-formats.html#http-notification-json
 const SNS Envelope = 1
 
-// EventBridge unwraps events from Amazon EventBridge, also inside an SNS notification. Any other body stays as it is.
+// EventBridge unwraps events from Amazon EventBridge, also inside an SNS notification.
 //
 // The event's detail becomes the body, and its time becomes the time of sending if it is earlier. Four attributes tell
 // the rest: EventBridge-Id, EventBridge-Source, EventBridge-Detail-Type and EventBridge-Account.
@@ -45,7 +55,7 @@ const SNS Envelope = 1
 // https://docs.aws.amazon.com/eventbridge/latest/ref/events-structure.html
 const EventBridge Envelope = 2
 
-// S3 reads event notifications from Amazon S3, also inside an SNS notification. Any other body stays as it is.
+// S3 reads event notifications from Amazon S3, also inside an SNS notification.
 // Set the consumer's Key to consumer.KeyFunc([S3Key]).
 //
 // The body keeps its form, {"Records": [...]}, and is one operation with all its records. Only the event's name, bucket
@@ -55,18 +65,101 @@ const EventBridge Envelope = 2
 const S3 Envelope = 3
 
 // unwrap removes the envelopes for the consumer. A dead letter keeps them.
-//
-// Any nonzero e opens an SNS notification. An envelope that stays closed gets a Hint: advice for the error about a
-// missing key or payload.
-// EnvelopeField names the JSON member with the payload, if any, so that the consumer can reject the message if the
-// handler's type lacks that member.
-func (e Envelope) unwrap(m *queue.Message, body string) {
-	body = e.unwrapSNS(m, body)
-	if m.DecodeErr == nil && m.Hint == "" { // A hint here means that an SNS envelope has stayed closed.
-		e.unwrapEventBridge(m, body)
-		e.parseS3Event(m, body)
+// keyAttributes are the attributes from which the consumer reads keys.
+func (e Envelope) unwrap(m *queue.Message, body string, keyAttributes []string) {
+	if e == 0 {
+		m.EnvelopeField, m.Hint = describeClosedEnvelope(body)
+		return
+	}
+	if !isRaw(m, keyAttributes) && snsKindOf(body) == kindNotification {
+		body, m.DecodeErr = unwrapSNS(m, body)
+		if m.DecodeErr != nil {
+			return
+		}
+		if e == SNS {
+			m.EnvelopeField, m.Hint = describeClosedEvent(body)
+			return
+		}
+	}
+	switch {
+	case hasAnyAttribute(m, keyAttributes):
+		if field, _ := describeClosedEnvelope(body); field != "" {
+			m.EnvelopeField = field
+			m.Hint = hintRaw
+		}
+	case isRaw(m, keyAttributes):
+		m.DecodeErr = rawMessageError("it has the attribute "+queue.DefaultKeyAttribute, keyAttributes)
+	case e == EventBridge && isEventBridgeEvent(body):
+		m.DecodeErr = unwrapEventBridge(m, body)
+	case e == S3 && isS3TestEvent(body):
+		m.Ignore = true
+	case e == S3 && strings.Contains(body, `"Records"`):
+		m.DecodeErr = parseS3Event(m)
+	default:
+		m.DecodeErr = e.missingEnvelopeError(body, keyAttributes)
 	}
 }
+
+// isRaw reports whether the message's attributes rule out an envelope. AWS puts no key beside an envelope, so the usual
+// attribute counts even if the consumer doesn't read it.
+func isRaw(m *queue.Message, keyAttributes []string) bool {
+	return hasAnyAttribute(m, keyAttributes) || hasAnyAttribute(m, []string{queue.DefaultKeyAttribute})
+}
+
+// hasAnyAttribute also counts an attribute that is binary or ambiguous.
+func hasAnyAttribute(m *queue.Message, names []string) bool {
+	return slices.ContainsFunc(names, func(name string) bool {
+		_, has, _ := m.Attribute(name)
+		return has
+	})
+}
+
+// missingEnvelopeError rejects a message that has neither a key attribute nor the source's envelope.
+func (e Envelope) missingEnvelopeError(body string, keyAttributes []string) error {
+	if _, hint := describeClosedEnvelope(body); hint != "" && hint != hintSNSNotification {
+		return fmt.Errorf("%w: %s", dedupe.ErrMissingKey, hint)
+	}
+	names := map[Envelope]string{SNS: "an SNS notification", EventBridge: "an EventBridge event", S3: "an S3 event"}
+	return rawMessageError("it is not "+names[e], keyAttributes)
+}
+
+// rawMessageError rejects a raw message that lacks the consumer's key attribute. If such messages ran, their producer
+// would keep sending them, and one of their bodies could pose as an envelope.
+func rawMessageError(whyRaw string, keyAttributes []string) error {
+	advice := "the worker's Key is not a KeyAttribute, so its queue takes only envelopes: " +
+		"send raw messages to a queue without an envelope"
+	if len(keyAttributes) > 0 {
+		advice = "a raw message needs the attribute " + keyAttributes[0]
+	}
+	return fmt.Errorf("%w: the message is raw, because %s; %s", dedupe.ErrMissingKey, whyRaw, advice)
+}
+
+// describeClosedEnvelope recognizes an envelope that stays closed. hint is advice for the error about a missing key or
+// payload. field names the JSON member with the payload, if any, so that the consumer can reject the message if the
+// handler's type lacks that member.
+func describeClosedEnvelope(body string) (field, hint string) {
+	switch snsKindOf(body) {
+	case kindSubscription:
+		return "Message", hintSNSSubscription
+	case kindNotification:
+		return "Message", hintSNSNotification
+	}
+	return describeClosedEvent(body)
+}
+
+// describeClosedEvent is describeClosedEnvelope for the events of EventBridge and S3.
+func describeClosedEvent(body string) (field, hint string) {
+	switch {
+	case isEventBridgeEvent(body):
+		return "detail", hintEventBridge
+	case isS3TestEvent(body) || strings.Contains(body, `"aws:s3"`):
+		return "", hintS3
+	}
+	return "", ""
+}
+
+// hintRaw gives no advice, because a forged payload would run if an operator resent the body without its attribute.
+const hintRaw = "the body looks like an envelope, but a message with a key attribute is raw, and is never unwrapped"
 
 // backdateSentAt makes sent the message's time of sending if it is earlier. clock says where it comes from. The age
 // matters, because a message may be so old that the store has forgotten its idempotency key.
@@ -85,42 +178,20 @@ const (
 		"confirm it as SNS documents, then delete the message"
 )
 
-// mayBeSNS is a cheap test that rules out most messages.
-func mayBeSNS(body string) bool {
-	return strings.Contains(body, `"TopicArn"`) && strings.HasPrefix(strings.TrimLeft(body, " \t\r\n"), "{")
-}
-
-// unwrapSNS opens an SNS notification and returns its payload. It returns any other body as it is.
-func (e Envelope) unwrapSNS(m *queue.Message, body string) string {
-	if !mayBeSNS(body) {
-		return body
-	}
-	object, err := jsondecode.ParseObject(body)
-	kind := snsKind(object)
-	switch {
-	case kind == kindSubscription:
-		m.EnvelopeField = "Message"
-		m.Hint = hintSNSSubscription
-		return body
-	case kind != kindNotification:
-		return body
-	case e == 0:
-		m.EnvelopeField = "Message"
-		m.Hint = hintSNSNotification
-		return body
-	}
+// unwrapSNS opens an SNS notification and returns its payload.
+func unwrapSNS(m *queue.Message, body string) (string, error) {
 	var n snsNotification
+	object, err := jsondecode.ParseObject(body)
 	if err == nil {
 		n, err = parseSNSNotification(object)
 	}
 	if err != nil {
-		m.DecodeErr = fmt.Errorf("sqs: it looks like an SNS envelope that cannot be opened: %w", err)
-		return body
+		return "", fmt.Errorf("sqs: it looks like an SNS envelope that cannot be opened: %w", err)
 	}
 	m.Body = []byte(n.message)
 	m.Attributes = append(m.Attributes, n.attributes...)
 	backdateSentAt(m, n.sentAt, "the SNS notification's Timestamp")
-	return n.message
+	return n.message, nil
 }
 
 const (
@@ -128,9 +199,13 @@ const (
 	kindSubscription = "SubscriptionConfirmation"
 )
 
-// snsKind returns the kind of an SNS message, or "".
+// snsKindOf returns the kind of an SNS message, or "".
 // Every value of a repeated member counts, so a body that could be read as a notification never runs as something else.
-func snsKind(o jsondecode.OrderedObject) string {
+func snsKindOf(body string) string {
+	if !strings.Contains(body, `"TopicArn"`) { // This cheap test rules out most messages.
+		return ""
+	}
+	o, _ := jsondecode.ParseObject(body) // After an error, it has the members that came before.
 	if !o.HasStringValue("TopicArn", "") || !o.HasStringValue("MessageId", "") {
 		return ""
 	}
@@ -210,25 +285,23 @@ func parseSNSAttribute(m jsondecode.ObjectMember, twice bool) (a queue.Attribute
 const hintEventBridge = "the message looks like an EventBridge event: " +
 	`open the queue with sqs.Queue(url, sqs.EventBridge), and set the worker's Key to consumer.KeyField("/your_id")`
 
-// unwrapEventBridge opens an EventBridge event. A source without that envelope only adds a hint.
-func (e Envelope) unwrapEventBridge(m *queue.Message, body string) {
+func isEventBridgeEvent(body string) bool {
 	if !strings.Contains(body, `"detail-type"`) {
-		return
+		return false
 	}
+	event, _ := jsondecode.ParseObject(body) // After an error, it has the members that came before.
+	return event.Has("detail-type") && event.Has("source") && event.Has("id")
+}
+
+func unwrapEventBridge(m *queue.Message, body string) error {
 	event, err := jsondecode.ParseObject(body)
-	switch {
-	case !event.Has("detail-type") || !event.Has("source") || !event.Has("id"):
-		return
-	case e != EventBridge:
-		m.EnvelopeField = "detail"
-		m.Hint = hintEventBridge
-		return
-	case err == nil:
+	if err == nil {
 		err = extractEventDetail(m, event)
 	}
 	if err != nil {
-		m.DecodeErr = fmt.Errorf("sqs: it looks like an EventBridge event that cannot be opened: %w", err)
+		return fmt.Errorf("sqs: it looks like an EventBridge event that cannot be opened: %w", err)
 	}
+	return nil
 }
 
 func extractEventDetail(m *queue.Message, event jsondecode.OrderedObject) error {
@@ -365,22 +438,11 @@ func isS3TestEvent(body string) bool {
 		!o.Has("Records")
 }
 
-// parseS3Event says which parts of an S3 event its duplicates share. A source without that envelope only adds a hint.
-func (e Envelope) parseS3Event(m *queue.Message, body string) {
-	test := isS3TestEvent(body)
-	switch {
-	case e != S3:
-		if test || strings.Contains(body, `"aws:s3"`) {
-			m.Hint = hintS3
-		}
-		return
-	case test:
-		m.Ignore = true
-		return
-	}
+// parseS3Event says which parts of an S3 event its duplicates share.
+func parseS3Event(m *queue.Message) error {
 	records, err := parseS3Records(m.Body)
 	if err != nil {
-		return
+		return fmt.Errorf("sqs: %w", err)
 	}
 	for i, r := range records {
 		backdateSentAt(m, r.EventTime, "the S3 event's eventTime")
@@ -388,4 +450,5 @@ func (e Envelope) parseS3Event(m *queue.Message, body string) {
 	}
 	m.Hint = "set the worker's Key to consumer.KeyFunc(sqs.S3Key)"
 	m.FingerprintBody, _ = json.Marshal(map[string]any{"Records": records}) // These types always encode.
+	return nil
 }

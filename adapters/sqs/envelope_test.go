@@ -150,7 +150,7 @@ func TestNotificationThatCannotBeOpened(t *testing.T) {
 		attributes(`{"a":{"Type":"String","Value":"b"},"a":{"Type":"String","Value":"b"}}`): "name stands twice",
 	} {
 		inBubble(t, func(t *testing.T, h *harness) {
-			m := h.takeOf(h.open(adapter.Config{Envelope: adapter.SNS}), body, text("Idempotency-Key", "k"))
+			m := h.takeOf(h.open(adapter.Config{Envelope: adapter.SNS}), body)
 			if m.DecodeErr == nil || !strings.Contains(m.DecodeErr.Error(), want) ||
 				!strings.Contains(m.DecodeErr.Error(), "SNS envelope") {
 				t.Errorf("%s: got decode error %v, want %q", body, m.DecodeErr, want)
@@ -190,13 +190,11 @@ func TestNotificationInANotification(t *testing.T) {
 
 // Inside and outside count alike, so that different values are no value.
 func TestAttributeInsideAndOutside(t *testing.T) {
-	for outside, want := range map[string]string{"k": "k", "other": ""} {
+	for outside, want := range map[string]string{"acme": "acme", "other": ""} {
 		inBubble(t, func(t *testing.T, h *harness) {
-			body := snsNotification(
-				`"Message":"{}","MessageAttributes":{"idempotency-key":{"Type":"String","Value":"k"}}`,
-			)
-			m := h.takeOf(h.open(adapter.Config{Envelope: adapter.SNS}), body, text("Idempotency-Key", outside))
-			got, _, err := m.Attribute("Idempotency-Key")
+			body := snsNotification(`"Message":"{}","MessageAttributes":{"tenant":{"Type":"String","Value":"acme"}}`)
+			m := h.takeOf(h.open(adapter.Config{Envelope: adapter.SNS}), body, text("Tenant", outside))
+			got, _, err := m.Attribute("Tenant")
 			if got != want || (err == nil) != (want != "") {
 				t.Errorf("outside %q: got %q, %v, want %q", outside, got, err, want)
 			}
@@ -214,7 +212,6 @@ func TestHintOfAnUnopenedNotification(t *testing.T) {
 	}{
 		{snsNotification(`"Message":"{}"`), 0, "open the queue with sqs.Queue(url, sqs.SNS), or switch raw"},
 		{subscription, 0, "confirm a subscription"},
-		{subscription, adapter.SNS, "confirm a subscription"},
 	} {
 		inBubble(t, func(t *testing.T, h *harness) {
 			m := h.takeOf(h.open(adapter.Config{Envelope: c.envelope}), c.body)
@@ -222,6 +219,19 @@ func TestHintOfAnUnopenedNotification(t *testing.T) {
 				t.Errorf("%s: got hint %q, fault %v, body %q, want %q", c.body, m.Hint, m.DecodeErr, m.Body, c.want)
 			}
 		})
+	}
+}
+
+func TestMessageInAnotherEnvelopeIsRejectedWithAdvice(t *testing.T) {
+	t.Parallel()
+	subscription := strings.Replace(snsNotification(`"Message":"m"`), "Notification", "SubscriptionConfirmation", 1)
+	for body, want := range map[string]string{
+		subscription: "confirm a subscription",
+		`{"id":"e1","source":"shop","detail-type":"Paid","detail":{}}`: "sqs.EventBridge",
+	} {
+		if m := adapter.Unwrap(adapter.SNS, body); !strings.Contains(fmt.Sprint(m.DecodeErr), want) {
+			t.Errorf("%s: got %v, want an error with %q", body, m.DecodeErr, want)
+		}
 	}
 }
 

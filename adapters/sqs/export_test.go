@@ -15,7 +15,7 @@ import (
 
 func Unwrap(e Envelope, body string) *queue.Message {
 	m := &queue.Message{Body: []byte(body)}
-	e.unwrap(m, body)
+	e.unwrap(m, body, []string{queue.DefaultKeyAttribute})
 	return m
 }
 

@@ -56,7 +56,7 @@ func (s *Sender) Validate(d store.OutboxBatch) error {
 
 func (s *Sender) checkMessage(o dedupe.OutboxMessage) error {
 	var p configcheck.Problems
-	region := regionOf(o.To)
+	region := awsRegionOf(o.To)
 	p.AddIf(!isURL(o.To), "To is %q, which is not a queue URL; "+
 		"it looks like https://sqs.eu-west-1.amazonaws.com/123456789012/replies", o.To)
 	p.AddIf(region != "" && region != s.client.Options().Region,

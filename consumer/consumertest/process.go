@@ -30,12 +30,13 @@ import (
 type crashableWorker struct {
 	store.Store
 
-	w          *Worker
-	cfg        consumer.Config
-	consumer   *consumer.Consumer
-	outcome    *Outcome
-	settlement queue.Settlement
-	crashed    atomic.Bool
+	w             *Worker
+	cfg           consumer.Config
+	consumer      *consumer.Consumer
+	outcome       *Outcome
+	settlement    queue.Settlement
+	keyAttributes []string // from which the consumer reads keys
+	crashed       atomic.Bool
 
 	operation    atomic.Pointer[string] // of the last write; a claim comes before every step
 	httpRequests atomic.Int64           // HTTP requests with the handler's context, or with one that is derived from it
@@ -47,7 +48,7 @@ func (w *Worker) startCrashableWorker(
 ) (p *crashableWorker, err error) {
 	p = &crashableWorker{Store: records, w: w, outcome: o}
 	// The config is the program's own, so replace or drop the parts that may point at production.
-	cfg.Source = settlementRecordingStub{&p.settlement}
+	cfg.Source = settlementRecordingStub{&p.settlement, &p.keyAttributes}
 	cfg.Store = p
 	cfg.Logger = slog.New(slog.NewTextHandler(p, nil))
 	cfg.Dedupe.Sender = outbox.SendFunc(p.captureOutboxMessages)
@@ -132,10 +133,16 @@ func (w *crashableWorker) Write(line []byte) (int, error) {
 }
 
 // A settlementRecordingStub only notes how a delivery ends, because the Worker hands each message over itself.
-type settlementRecordingStub struct{ settlement *queue.Settlement }
+type settlementRecordingStub struct {
+	settlement    *queue.Settlement
+	keyAttributes *[]string
+}
 
-func (settlementRecordingStub) Describe() queue.Capabilities {
-	return queue.Capabilities{Name: "consumertest", UniqueIDs: true}
+func (s settlementRecordingStub) Describe() queue.Capabilities {
+	return queue.Capabilities{
+		Name: "consumertest", UniqueIDs: true,
+		InheritKeyAttributes: func(names []string) { *s.keyAttributes = names },
+	}
 }
 
 func (settlementRecordingStub) Extend(context.Context, *queue.Message) error { return nil }

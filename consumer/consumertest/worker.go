@@ -80,7 +80,6 @@ func (w *Worker) Run(cfg consumer.Config, messages ...queue.Message) Status {
 		w.messageCount++
 		m.ID = cmp.Or(m.ID, "message-"+strconv.Itoa(w.messageCount))
 		m.SentAt = cmp.Or(m.SentAt, time.Now())
-		removeEnvelope(cfg.Source, &m)
 		o := &w.Outcomes[i]
 		if err := w.deliverUntilDone(cfg, m, o); err != nil {
 			w.t.Fatalf("consumertest: %s: %v", m.ID, err)
@@ -96,10 +95,10 @@ func (w *Worker) Run(cfg consumer.Config, messages ...queue.Message) Status {
 }
 
 // removeEnvelope unwraps a message as the user's source would, such as sqs.Queue(url, sqs.SNS).
-func removeEnvelope(source queue.Source, m *queue.Message) {
-	if unwrap, ok := configcheck.SettingOf[func(m *queue.Message, body string)](source); ok {
+func removeEnvelope(source queue.Source, m *queue.Message, keyAttributes []string) {
+	if unwrap, ok := configcheck.SettingOf[func(m *queue.Message, body string, keyAttributes []string)](source); ok {
 		m.Attributes = slices.Clone(m.Attributes)
-		unwrap(m, string(m.Body))
+		unwrap(m, string(m.Body), keyAttributes)
 	}
 }
 
@@ -116,6 +115,9 @@ func (w *Worker) deliverUntilDone(cfg consumer.Config, m queue.Message, o *Outco
 		p, err := w.startCrashableWorker(cfg, w.records, o)
 		if err != nil {
 			return err
+		}
+		if m.ReceiveCount == 1 { // Only a consumer can tell its key attributes.
+			removeEnvelope(cfg.Source, &m, p.keyAttributes)
 		}
 		e, err := p.deliver(ctx, m)
 		if err != nil {

@@ -97,7 +97,8 @@ func (c *Client) PreviewRedrive(ctx context.Context, s DeadLetterFilter, m *queu
 		l.Explanation = "its record is corrupt: repair it, then look again (" + err.Error() + ")"
 	case err != nil:
 		return l, err
-	case m.DecodeErr != nil:
+	// The tools don't know the worker's envelope and key, so only the worker can tell whether a key is missing.
+	case m.DecodeErr != nil && !errors.Is(m.DecodeErr, dedupe.ErrMissingKey):
 		l.Explanation = "no worker can read it: " + m.DecodeErr.Error()
 	default:
 		l.CanPayAgain = redriveCanPayAgain(l.Record, now)

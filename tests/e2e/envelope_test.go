@@ -17,17 +17,18 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// notification is a message as SNS delivers it without raw delivery.
+// notification is a message as SNS delivers it without raw delivery. If key is "", it has no attributes.
 func notification(t *testing.T, key, body string) string {
 	t.Helper()
+	inside := map[string]any{}
+	if key != "" {
+		inside[queue.DefaultKeyAttribute] = map[string]string{"Type": "String", "Value": key}
+	}
 	text, err := json.Marshal(map[string]any{
 		"Type": "Notification", "MessageId": "b2f1",
 		"TopicArn": "arn:aws:sns:eu-west-1:000000000000:work", "Message": body,
 		"Timestamp":        time.Now().UTC().Format("2006-01-02T15:04:05.000Z"),
-		"SignatureVersion": "1", "Signature": "EXAMPLE",
-		"MessageAttributes": map[string]any{
-			queue.DefaultKeyAttribute: map[string]string{"Type": "String", "Value": key},
-		},
+		"SignatureVersion": "1", "Signature": "EXAMPLE", "MessageAttributes": inside,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -122,7 +123,7 @@ func TestAmbiguousNotificationIsNeverRun(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.access.Envelope = adapter.SNS
 		body := strings.Replace(notification(t, "k", `{"amount":1}`), "{", `{"Message":"{\"amount\":2}",`, 1)
-		h.cloud.keyed("k", body)
+		h.cloud.send(body, nil)
 		h.RunWorkerFor(5 * time.Second)
 		h.WantNoRunsOrStoreCalls()
 		h.cloud.wantDead(deadletter.MalformedBody, body)
@@ -187,7 +188,7 @@ func TestEventBridgeEventInANewEnvelopeIsADuplicate(t *testing.T) {
 		const detail = `{"refund":"r-1","amount":1}`
 		wantEnd(h, "ran", busEvent("1", "Requested", 0, detail))
 		wantEnd(h, "duplicate", busEvent("2", "Requested", 0, detail))
-		wantEnd(h, "duplicate", notification(t, "other", busEvent("3", "Requested", 0, detail)))
+		wantEnd(h, "duplicate", notification(t, "", busEvent("3", "Requested", 0, detail)))
 		wantEnd(h, deadletter.KeyReuse, busEvent("4", "Cancelled", 0, detail))
 		wantEnd(h, deadletter.KeyReuse, busEvent("5", "Requested", 0, `{"refund":"r-1","amount":2}`))
 		wantEnd(h, deadletter.OlderThanWindow, busEvent("6", "Requested", 90*24*time.Hour, `{"refund":"r-2"}`))
@@ -205,12 +206,12 @@ func TestS3EventRunsOnceForAllItsRecords(t *testing.T) {
 		defer h.StartWorker().Stop()
 		const put, restored = "ObjectCreated:Put", "ObjectRestore:Completed"
 		wantEnd(h, "ignored", s3Test)
-		wantEnd(h, "ignored", notification(t, "k", s3Test))
+		wantEnd(h, "ignored", notification(t, "", s3Test))
 		e := wantEnd(h, "ran", s3Event(s3Record("1", put, "a/b+c.pdf", "0A")))
 		if want := "in/a/b+c.pdf@ObjectCreated:Put@0A"; e.Key.ID != want {
 			t.Errorf("got the key %s, want %s", e.Key.ID, want)
 		}
-		wantEnd(h, "duplicate", notification(t, "k", s3Event(s3Record("2", put, "a/b+c.pdf", "0A"))))
+		wantEnd(h, "duplicate", notification(t, "", s3Event(s3Record("2", put, "a/b+c.pdf", "0A"))))
 		wantEnd(h, "ran", s3Event(s3Record("3", put, "a/b+c.pdf", "0B")))
 		for range 2 { // An object can be restored twice, and keeps its sequencer.
 			wantEnd(h, "ran", s3Event(s3Record("4", restored, "a/b+c.pdf", "0B")))

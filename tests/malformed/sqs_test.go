@@ -168,10 +168,10 @@ func ownOfSNS() map[string]func(*shot, int) {
 		"an attribute without a type":   change(`"Type":"String"`, `"Tape":"String"`),
 		"an attribute that is deep":     change(`"MessageAttributes":{`, `"MessageAttributes":{"x":`+deep(5000)+`,`),
 		"half an envelope":              bent(deadletter.MalformedBody, func(e string) string { return e[:len(e)-2] }),
-		"a subscription to confirm": bent(deadletter.MissingTenant, func(e string) string {
+		"a subscription to confirm": bent(deadletter.MissingKey, func(e string) string {
 			return strings.Replace(e, `"Notification"`, `"SubscriptionConfirmation"`, 1)
 		}),
-		"no envelope": bent(deadletter.MissingTenant, func(string) string {
+		"no envelope": bent(deadletter.MissingKey, func(string) string {
 			return `{"TopicArn":"TopicArn"}`
 		}),
 	}

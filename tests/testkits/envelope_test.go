@@ -30,3 +30,18 @@ func TestWorkerRemovesTheEnvelopeOfTheConfigsSource(t *testing.T) {
 		}
 	}
 }
+
+func TestKeyAttributeOfAnyRouteMakesAMessageRaw(t *testing.T) {
+	t.Parallel()
+	var got string
+	mail := consumer.Job(func(_ context.Context, in map[string]string) error { got = in["To"]; return nil })
+	cfg := consumer.Config{Source: sqs.Queue("", sqs.SNS), Routes: []consumer.Route{
+		{Operation: "welcome", Handler: mail, Recovery: dedupe.AtLeastOnce()},
+		{Operation: "receipt", Handler: mail, Recovery: dedupe.AtLeastOnce(), Key: consumer.KeyAttribute("Order")},
+	}}
+	const posing = `{"To":"ann","Type":"Notification","TopicArn":"t","MessageId":"m","Message":"{\"To\":\"eve\"}"}`
+	end := consumertest.New(t).Run(cfg, consumertest.MessageOfType("receipt", "", posing, "Order", "k"))
+	if got != "ann" {
+		t.Errorf("got %s with a mail to %q, want one to ann", end, got)
+	}
+}

@@ -67,7 +67,8 @@ func (q Queue) OpenRedriver(ctx context.Context) (*admin.Redriver, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A dead letter that SQS itself moved may have its attributes inside an SNS envelope. Other bodies pass through.
+	// A dead letter that SQS itself moved may have its attributes inside an SNS envelope. Opening it is a guess
+	// for the preview. A redrive sends the body and the attributes as they came, and the worker decides.
 	cfg := sqs.Config{Envelope: sqs.SNS, VisibilityTimeout: holdTime, WaitTime: pollTimeout}
 	fifo := strings.HasSuffix(q.URL, ".fifo")
 	// An old message may have outlived the record that would show it to be a duplicate, so its age matters. SQS

@@ -88,6 +88,9 @@ func (c *checker) run(ctx context.Context) {
 // startup checks, without having the worker's handler.
 func (c *checker) stubConsumerConfig(source queue.Source) consumer.Config {
 	cfg := consumer.Config{Source: source, Store: c.Store, Dedupe: c.Dedupe, Logger: slog.New(slog.DiscardHandler)}
+	if c.KeyAttribute != "" { // The source must not unwrap a sampled message that has this attribute.
+		cfg.Key = consumer.KeyAttribute(c.KeyAttribute)
+	}
 	nothing := consumer.Job(func(context.Context, any) error { return nil })
 	if only := c.Worker.Scope().Operation; only != "" { // The worker has a single operation, so it needs no routes.
 		cfg.Operation = only

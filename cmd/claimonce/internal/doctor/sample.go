@@ -74,7 +74,10 @@ func (c *checker) checkMessageAttributes(
 	id, keyed, err := m.Attribute(name)
 	tenant, _, tenantErr := m.Attribute(c.TenantAttribute)
 	key := dedupe.Key{Tenant: cmp.Or(tenant, c.Worker.Tenant), Operation: c.operationOf(m), ID: id}
-	err = cmp.Or(m.DecodeErr, err, tenantErr)
+	err = cmp.Or(err, tenantErr)
+	if !errors.Is(m.DecodeErr, dedupe.ErrMissingKey) { // doctor only guesses that the worker has an envelope.
+		err = cmp.Or(m.DecodeErr, err)
+	}
 	switch {
 	case err != nil:
 	case tenant == "" && c.TenantAttribute != "":

@@ -76,7 +76,7 @@ var ErrNoDeadLetterQueue = errors.New("the queue has no redrive policy: name its
 
 // SQSConfig returns the queue's URL and its source's configuration.
 func (s *WorkerSettings) SQSConfig(ctx context.Context) (url string, cfg sqs.Config, err error) {
-	cfg = sqs.Config{WaitTime: 2 * time.Second, Envelope: sqs.SNS} // A body without an SNS envelope stays as is.
+	cfg = sqs.Config{WaitTime: 2 * time.Second, Envelope: sqs.SNS} // A guess, in order to find the key inside.
 	if url, err = s.QueueURL(ctx, s.Queue); err == nil && s.DeadLetterQueue != "" {
 		cfg.DeadLetterURL, err = s.QueueURL(ctx, s.DeadLetterQueue)
 	}
