@@ -21,7 +21,6 @@ import (
 	"github.com/claimonce/claimonce/adapters/adaptertest"
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/aws/awsclient"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -101,7 +100,7 @@ func serverClient(t *testing.T) *sqs.Client {
 		t.Fatal("CLAIMONCE_SQS_ENDPOINT is not set: name an SQS server, for example http://127.0.0.1:4566")
 	}
 	return sqs.New(sqs.Options{
-		Region: "us-east-1", BaseEndpoint: aws.String(endpoint), HTTPClient: awsclient.NewBufferingHTTPClient(nil),
+		Region: "us-east-1", BaseEndpoint: aws.String(endpoint),
 		Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 	})
 }

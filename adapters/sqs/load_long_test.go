@@ -54,9 +54,8 @@ func inAnotherProcess(t *testing.T) (endpoint string) {
 	return endpoint
 }
 
-// The SDK's own HTTP client loses responses of a fast server: see internal/aws/awsclient. Without our own client this
-// test lost 40 to 250 of its messages in each of eight runs. What is lost is hidden until its visibility ends, which is
-// after this test.
+// Before smithy-go 1.31.2, the SDK lost responses of a fast server, and this test lost 40 to 250 of its messages.
+// A lost message is hidden until its visibility timeout ends, which is after this test.
 func TestNoBatchIsLost(t *testing.T) {
 	t.Parallel()
 	const messages = 15_000

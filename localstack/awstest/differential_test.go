@@ -18,7 +18,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/smithy-go"
 
-	"github.com/claimonce/claimonce/internal/aws/awsclient"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
@@ -70,7 +69,6 @@ func configAt(url string) aws.Config {
 	return aws.Config{
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		BaseEndpoint: &url, RetryMaxAttempts: 1,
-		HTTPClient: awsclient.NewBufferingHTTPClient(nil), // the SDK's own loses responses now and then
 	}
 }
 

@@ -16,17 +16,6 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// onlyReads hides WriteTo of the request's body, with which the SDK makes net/http close connections too early.
-type onlyReads struct{ http.RoundTripper }
-
-func (o onlyReads) RoundTrip(req *http.Request) (*http.Response, error) {
-	if req.Body != nil {
-		req = req.Clone(req.Context())
-		req.Body = struct{ io.ReadCloser }{req.Body}
-	}
-	return o.RoundTripper.RoundTrip(req)
-}
-
 func listen(t *testing.T, server *awstest.Server) *awstest.Listener {
 	t.Helper()
 	l, err := server.Listen("127.0.0.1:0")
@@ -49,7 +38,7 @@ func overSocket(t *testing.T) *harness {
 	cfg.BaseEndpoint = aws.String(listen(t, server).URL())
 	transport := &http.Transport{}
 	t.Cleanup(transport.CloseIdleConnections)
-	cfg.HTTPClient = &http.Client{Transport: onlyReads{transport}}
+	cfg.HTTPClient = &http.Client{Transport: transport}
 	return harnessOf(t, server, cfg)
 }
 

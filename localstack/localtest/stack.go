@@ -114,7 +114,6 @@ func newStack(t testing.TB, fifo bool) *Stack {
 	}
 	cfg := aws.Config{Region: region, Credentials: credentials.NewStaticCredentialsProvider("test", "test", "")}
 	cfg.BaseEndpoint = new(s.addEndpointToEnv("SQS"))
-	// Without these options, the SDK can lose the response to a send, and its retry adds a message to the test.
 	s.sqs = awssqs.NewFromConfig(cfg, sqsconfig.ApplyOptions)
 	cfg.BaseEndpoint = new(s.addEndpointToEnv("DYNAMODB"))
 	s.dynamo = dynamodb.NewFromConfig(cfg)

@@ -45,7 +45,7 @@ type Config struct {
 	// TracerProvider receives the spans. Default: OpenTelemetry's global one.
 	TracerProvider trace.TracerProvider
 	// Propagator reads a trace from a message's attributes, and writes it to outbox messages. Set it if your
-	// producers use another format, such as X-Ray's. Default: W3C's traceparent and tracestate.
+	// producers use another format. Default: W3C's traceparent and tracestate.
 	Propagator propagation.TextMapPropagator
 }
 

@@ -20,7 +20,6 @@ import (
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/aws/awsclient"
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 	"github.com/claimonce/claimonce/internal/testkit/subprocess"
@@ -62,8 +61,6 @@ func (p place) config(endpoint string) aws.Config {
 	return aws.Config{
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		BaseEndpoint: &endpoint,
-		// The SDK's own loses responses now and then, and what it then receives or sends again would be counted.
-		HTTPClient: awsclient.NewBufferingHTTPClient(nil),
 	}
 }
 

@@ -20,7 +20,7 @@ type rich struct{ *bytes.Reader }
 
 func (rich) Close() error { return nil }
 
-func TestTheTransportSeesOnlyReadAndClose(t *testing.T) {
+func TestTheTransportGetsTheWholeBodyInACopyOfTheRequest(t *testing.T) {
 	t.Parallel()
 	s := &spy{}
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost,
@@ -28,14 +28,12 @@ func TestTheTransportSeesOnlyReadAndClose(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	req.ContentLength = int64(len("body"))
 	resp, err := awsclient.NewBufferingHTTPClient(s).Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_ = resp.Body.Close()
-	if _, ok := s.body.(io.WriterTo); ok {
-		t.Errorf("the body has WriteTo, by which the transport would end the connection early")
-	}
 	if got, err := io.ReadAll(s.body); err != nil || string(got) != "body" {
 		t.Errorf("got %q, %v, want the whole body", got, err)
 	}

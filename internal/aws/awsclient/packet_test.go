@@ -2,6 +2,7 @@ package awsclient_test
 
 import (
 	"context"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -23,6 +24,17 @@ func (c counting) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
+// trackedBody notes that it was closed.
+type trackedBody struct {
+	io.Reader
+	closed atomic.Bool
+}
+
+func (b *trackedBody) Close() error {
+	b.closed.Store(true)
+	return nil
+}
+
 // Headers and body of a small request leave together, also where the body is of a type that net/http does not know.
 func TestASmallRequestIsSentAtOnce(t *testing.T) {
 	t.Parallel()
@@ -34,7 +46,7 @@ func TestASmallRequestIsSentAtOnce(t *testing.T) {
 		return counting{conn, &writes}, err
 	}}
 	t.Cleanup(transport.CloseIdleConnections)
-	body := &closedBody{Reader: strings.NewReader("request"), closed: make(chan struct{})}
+	body := &trackedBody{Reader: strings.NewReader("request")}
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, server.URL, body)
 	if err != nil {
 		t.Fatal(err)
@@ -48,9 +60,7 @@ func TestASmallRequestIsSentAtOnce(t *testing.T) {
 	if n := writes.Load(); n != 1 {
 		t.Errorf("sent in %d pieces, want one", n)
 	}
-	select {
-	case <-body.closed:
-	default:
+	if !body.closed.Load() {
 		t.Error("the caller's body was not closed")
 	}
 }

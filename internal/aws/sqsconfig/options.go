@@ -9,8 +9,7 @@ import (
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
 )
 
-// ApplyOptions lets a client work in FIPS mode. It also works around a race in the SDK that can drop the response to a
-// ReceiveMessage, whose messages then stay hidden: see [awsclient.BufferingHTTPClient].
+// ApplyOptions gives a client an [awsclient.BufferingHTTPClient], and lets it work in FIPS mode.
 func ApplyOptions(o *sqs.Options) {
 	o.HTTPClient = awsclient.NewBufferingHTTPClient(o.HTTPClient)
 	// The SDK checks the MD5 of each message that it sends or receives. With GODEBUG=fips140=only, MD5 panics.
