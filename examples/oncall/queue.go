@@ -14,12 +14,15 @@ import (
 
 // createQueue creates a queue and its dead-letter queue on the in-process server.
 func createQueue(ctx context.Context, client *sqs.Client, name string) (url string, err error) {
-	dead := name + "-dlq"
-	if _, err := client.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: new(dead)}); err != nil {
+	arn := "arn:aws:sqs:us-east-1:000000000000:" + name
+	allow := fmt.Sprintf(`{"redrivePermission":"byQueue","sourceQueueArns":[%q]}`, arn)
+	_, err = client.CreateQueue(ctx, &sqs.CreateQueueInput{
+		QueueName: new(name + "-dlq"), Attributes: map[string]string{"RedriveAllowPolicy": allow},
+	})
+	if err != nil {
 		return "", err
 	}
-	arn := "arn:aws:sqs:us-east-1:000000000000:" + dead
-	policy := fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"1000"}`, arn)
+	policy := fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"1000"}`, arn+"-dlq")
 	out, err := client.CreateQueue(ctx, &sqs.CreateQueueInput{
 		QueueName: new(name), Attributes: map[string]string{"VisibilityTimeout": "4", "RedrivePolicy": policy},
 	})

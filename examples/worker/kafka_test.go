@@ -18,9 +18,11 @@ import (
 func TestKilledKafkaWorkersPayOnce(t *testing.T) {
 	t.Parallel()
 	bin := build(t)
-	env := environment(server(t))
+	env := environment(server(t, "refunds"))
 	journal := filepath.Join(t.TempDir(), "journal.jsonl")
-	args := []string{"-source", "kafka", "-brokers", brokers(t), "-run", "killed", "-journal", journal}
+	args := []string{
+		"-source", "kafka", "-brokers", brokers(t), "-table", "claimonce", "-run", "killed", "-journal", journal,
+	}
 	for range 2 {
 		killPaying(t, bin, env, journal, args...)
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -43,20 +44,12 @@ func build(t *testing.T) string {
 	return bin
 }
 
-// environment is the process's own, but for what would lead the SDK elsewhere.
+// environment leads the SDK to endpoint, and has none of the developer's settings.
 func environment(endpoint string) []string {
-	return append(awsEnvironment(endpoint), "HOME="+os.TempDir(), "PATH="+os.Getenv("PATH"))
-}
-
-func awsEnvironment(endpoint string) []string {
-	env := []string{
-		"AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
-		"AWS_REGION=us-east-1", "AWS_EC2_METADATA_DISABLED=true",
+	return []string{
+		"AWS_ENDPOINT_URL=" + endpoint, "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
+		"AWS_REGION=us-east-1", "AWS_EC2_METADATA_DISABLED=true", "HOME=" + os.TempDir(), "PATH=" + os.Getenv("PATH"),
 	}
-	if endpoint != "" {
-		env = append(env, "AWS_ENDPOINT_URL="+endpoint)
-	}
-	return env
 }
 
 // patience ends a worker that would never be done, and none that others leave little of a processor. Build before it
@@ -117,6 +110,8 @@ func checkBundled(t *testing.T, s summary) {
 func TestEveryWiringEndsWithOneEffectEach(t *testing.T) {
 	t.Parallel()
 	bin := build(t)
+	// Only flags make the worker leave its process, so it must ignore these closed ports.
+	env := append(environment("http://127.0.0.1:1"), "KAFKA_BROKERS=127.0.0.1:1")
 	for _, args := range [][]string{
 		{},
 		{"-source", "memory"},
@@ -130,7 +125,7 @@ func TestEveryWiringEndsWithOneEffectEach(t *testing.T) {
 	} {
 		t.Run(args2name(args), func(t *testing.T) {
 			t.Parallel()
-			checkBundled(t, finish(t, bin, environment(""), args...))
+			checkBundled(t, finish(t, bin, env, args...))
 		})
 	}
 }
@@ -147,7 +142,7 @@ func args2name(args []string) string {
 }
 
 // server is SQS and DynamoDB on a socket, set up for the worker: what survives when a worker is killed.
-func server(t *testing.T, setup ...string) (endpoint string) {
+func server(t *testing.T, queue string) (endpoint string) {
 	t.Helper()
 	s := awstest.New()
 	l, err := s.Listen("127.0.0.1:0")
@@ -161,13 +156,18 @@ func server(t *testing.T, setup ...string) (endpoint string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), "go", append([]string{"run", "./localstack/setup"}, setup...)...)
+	cmd := exec.CommandContext(t.Context(), "go", "run", "./localstack/setup", "-endpoint", l.URL(), "-queue", queue)
 	cmd.Dir = string(bytes.TrimSpace(library))
-	cmd.Env = append(os.Environ(), awsEnvironment(l.URL())...)
+	cmd.Env = append(os.Environ(), "AWS_REGION=us-east-1")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("setting the server up: %v\n%s", err, out)
 	}
 	return l.URL()
+}
+
+// serverFlags name the queue and the table that server has created.
+func serverFlags(endpoint, queue string) []string {
+	return []string{"-queue-url", endpoint + "/000000000000/" + queue, "-table", "claimonce"}
 }
 
 // Workers are killed with SIGKILL again and again while they run; each leaves claims, started steps and effects behind.
@@ -175,17 +175,14 @@ func server(t *testing.T, setup ...string) (endpoint string) {
 func TestLIF01_KilledWorkersPayOnce(t *testing.T) {
 	t.Parallel()
 	bin := build(t)
-	for name, c := range map[string]struct{ setup, args []string }{
-		"standard":            {},
-		"FIFO behind a topic": {[]string{"-queue", "claimonce-refunds.fifo"}, []string{"-fifo", "-sns"}},
-	} {
-		t.Run(name, func(t *testing.T) {
+	for queue, flags := range map[string][]string{"refunds": nil, "refunds.fifo": {"-fifo", "-sns"}} {
+		t.Run(queue, func(t *testing.T) {
 			t.Parallel()
-			endpoint := server(t, c.setup...)
+			endpoint := server(t, queue)
 			hideBriefly(t, endpoint)
 			env := environment(endpoint)
 			journal := filepath.Join(t.TempDir(), "journal.jsonl")
-			args := append([]string{"-run", "killed", "-journal", journal}, c.args...)
+			args := slices.Concat(serverFlags(endpoint, queue), []string{"-run", "killed", "-journal", journal}, flags)
 			for _, after := range []time.Duration{300 * time.Millisecond, 600 * time.Millisecond, time.Second} {
 				kill(t, bin, env, after, args...)
 			}
@@ -230,8 +227,10 @@ func kill(t *testing.T, bin string, env []string, after time.Duration, args ...s
 // The second run with the same name is replayed from the stored results: the provider is not asked again.
 func TestSecondRunIsReplayed(t *testing.T) {
 	t.Parallel()
-	bin, env := build(t), environment(server(t))
-	args := []string{"-run", "twice", "-journal", filepath.Join(t.TempDir(), "journal.jsonl")}
+	bin, endpoint := build(t), server(t, "refunds")
+	env := environment(endpoint)
+	journal := filepath.Join(t.TempDir(), "journal.jsonl")
+	args := append(serverFlags(endpoint, "refunds"), "-run", "twice", "-journal", journal)
 	checkBundled(t, finish(t, bin, env, args...))
 	again := finish(t, bin, env, args...)
 	checkBundled(t, again)

@@ -35,6 +35,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/internal/aws/awsclient"
 	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/testnamespace"
@@ -111,6 +112,8 @@ func newStack(t testing.TB, fifo bool) *Stack {
 	region := cmp.Or(os.Getenv("AWS_REGION"), "us-east-1")
 	s.Env = []string{
 		"AWS_REGION=" + region, "AWS_DEFAULT_REGION=" + region, "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
+		// With any of these settings in a profile, the SDK would not use the stack's endpoints.
+		"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS=false", "AWS_USE_FIPS_ENDPOINT=false", "AWS_USE_DUALSTACK_ENDPOINT=false",
 	}
 	cfg := aws.Config{Region: region, Credentials: credentials.NewStaticCredentialsProvider("test", "test", "")}
 	cfg.BaseEndpoint = new(s.addEndpointToEnv("SQS"))
@@ -120,9 +123,7 @@ func newStack(t testing.TB, fifo bool) *Stack {
 
 	ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 	defer cancel()
-	s.deadLetterURL = s.createQueue(ctx, s.Table+"-dlq", queueattrs.DeadLetterAttributes())
-	deadARN := s.queueAttributes(ctx, s.deadLetterURL)["QueueArn"]
-	s.QueueURL = s.createQueue(ctx, s.Table, queueattrs.WorkerQueueAttributes(deadARN, queueattrs.MaxReceives))
+	s.createQueues(ctx)
 	_, err := dynamo.Setup(ctx, s.dynamo, s.Table)
 	s.must("create the table; if the server has no DynamoDB, set only AWS_ENDPOINT_URL_SQS", err)
 	s.registerCleanup(func(ctx context.Context) (any, error) {
@@ -136,8 +137,8 @@ func (s *Stack) addEndpointToEnv(service string) string {
 	s.t.Helper()
 	variable := "AWS_ENDPOINT_URL_" + service
 	url := cmp.Or(os.Getenv(variable), os.Getenv("AWS_ENDPOINT_URL"))
-	switch lower := strings.ToLower(url); {
-	case strings.Contains(lower, ".amazonaws.") || strings.Contains(lower, ".api.aws"):
+	switch {
+	case awsclient.IsAWSEndpoint(url):
 		s.t.Fatalf("localtest: %s is the real AWS; set %s to a local server", url, variable)
 	case url == "":
 		server, err := awstest.New().Listen("127.0.0.1:0")
@@ -150,6 +151,18 @@ func (s *Stack) addEndpointToEnv(service string) string {
 	}
 	s.Env = append(s.Env, variable+"="+url)
 	return url
+}
+
+func (s *Stack) createQueues(ctx context.Context) {
+	s.t.Helper()
+	s.deadLetterURL = s.createQueue(ctx, s.Table+"-dlq", queueattrs.DeadLetterAttributes())
+	deadARN := s.queueAttributes(ctx, s.deadLetterURL)["QueueArn"]
+	s.QueueURL = s.createQueue(ctx, s.Table, queueattrs.WorkerQueueAttributes(deadARN, queueattrs.MaxReceives))
+	workARN := s.queueAttributes(ctx, s.QueueURL)["QueueArn"]
+	_, err := s.sqs.SetQueueAttributes(ctx, &awssqs.SetQueueAttributesInput{
+		QueueUrl: &s.deadLetterURL, Attributes: queueattrs.RedriveAllowPolicy(workARN),
+	})
+	s.must("set the dead-letter queue's redrive allow policy", err)
 }
 
 func (s *Stack) createQueue(ctx context.Context, name string, attributes map[string]string) (url string) {

@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http/httptest"
+	"path"
 	"runtime"
 	"slices"
 	"strings"
@@ -13,10 +15,15 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/aws/aws-sdk-go-v2/config"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/localstack/localtest"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -71,6 +78,49 @@ func TestStacksShareAServerAndLeaveNothing(t *testing.T) {
 	})
 	if queues, tables := server.CallCount("DeleteQueue"), server.CallCount("DeleteTable"); queues != 4 || tables != 2 {
 		t.Errorf("deleted %d queues and %d tables, want 4 and 2", queues, tables)
+	}
+}
+
+func TestDeadLetterQueueAcceptsOnlyTheStacksQueue(t *testing.T) {
+	server := httptest.NewServer(awstest.New())
+	t.Cleanup(server.Close)
+	point(t, server.URL)
+	stack := localtest.New(t)
+	client := awssqs.New(awssqs.Options{Region: "us-east-1", BaseEndpoint: &server.URL})
+	got, err := client.GetQueueAttributes(t.Context(), &awssqs.GetQueueAttributesInput{
+		QueueUrl: new(stack.QueueURL + "-dlq"), AttributeNames: []types.QueueAttributeName{"RedriveAllowPolicy"},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := `{"redrivePermission":"byQueue","sourceQueueArns":["arn:aws:sqs:us-east-1:000000000000:` +
+		path.Base(stack.QueueURL) + `"]}`
+	if policy := got.Attributes["RedriveAllowPolicy"]; policy != want {
+		t.Errorf("got the policy %q, want %s", policy, want)
+	}
+}
+
+func TestEnvOverridesSettingsThatAvoidTheEndpoints(t *testing.T) {
+	basetest.SetIsolatedAWSEnv(t, map[string]string{
+		"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "true",
+		"AWS_USE_FIPS_ENDPOINT":               "true",
+		"AWS_USE_DUALSTACK_ENDPOINT":          "true",
+	})
+	stack := localtest.New(t)
+	for _, variable := range stack.Env {
+		name, value, _ := strings.Cut(variable, "=")
+		t.Setenv(name, value)
+	}
+	cfg, err := config.LoadDefaultConfig(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	client := awssqs.NewFromConfig(cfg)
+	if client.Options().BaseEndpoint == nil {
+		t.Fatal("got a client for AWS, want one for the stack's server")
+	}
+	if _, err := client.ListQueues(t.Context(), &awssqs.ListQueuesInput{}); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -1,11 +1,14 @@
-// Command setup creates a worker's SQS queue, its dead-letter queue and its DynamoDB table.
+// Command setup creates a worker's SQS queue, its dead-letter queue and its DynamoDB table on an emulator.
 //
-//	go run ./localstack/setup           # on AWS, or at AWS_ENDPOINT_URL
-//	go run ./localstack/setup -local    # on a server of its own, until Ctrl-C
+//	go run ./localstack/setup -endpoint http://127.0.0.1:4566    # on your emulator
+//	go run ./localstack/setup -local                             # on a server of its own, until Ctrl-C
 //
-// It uses the AWS SDK's usual environment, such as AWS_PROFILE and AWS_REGION. It is safe to run again. If an existing
-// resource has other settings, setup names them, leaves them unchanged and exits with 1. If an interrupted run left the
-// table without its index or TTL, setup adds them.
+// Without -endpoint, it finds the emulator as the AWS SDK does, for example in AWS_ENDPOINT_URL. It makes no call if a
+// service has no endpoint, or one of AWS. For an AWS account, see docs/infrastructure.md.
+//
+// It is safe to run again. If an existing resource has other settings, setup names them, leaves them unchanged and
+// exits with 1. If an interrupted run left the table without its index or TTL, or the dead-letter queue without its
+// redrive allow policy, setup adds them.
 //
 // With -local, setup serves SQS and DynamoDB from memory on 127.0.0.1. It writes the variables that clients need to
 // claimonce.env in the current folder.
@@ -32,4 +35,5 @@
 //
 // The dead-letter queue keeps messages for 14 days, the maximum, because a standard queue counts a moved message's age
 // from its first sending. See "Configuring a dead-letter queue" in the Amazon SQS developer guide.
+// Its redrive allow policy lets no other queue use it.
 package main

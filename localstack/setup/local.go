@@ -20,10 +20,11 @@ import (
 
 const envFile = "claimonce.env"
 
-// envScript points a shell to the local server. It unsets the variables that could lead to another server.
+// envScript points a shell to the local server. It overrides the settings that could lead to another server.
 // The region is there twice, because Python's boto3 reads only AWS_DEFAULT_REGION.
 const envScript = `unset AWS_PROFILE AWS_SESSION_TOKEN AWS_ENDPOINT_URL_SQS AWS_ENDPOINT_URL_DYNAMODB
 export AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test AWS_REGION=us-east-1 AWS_DEFAULT_REGION=us-east-1
+export AWS_IGNORE_CONFIGURED_ENDPOINT_URLS=false AWS_USE_FIPS_ENDPOINT=false AWS_USE_DUALSTACK_ENDPOINT=false
 export AWS_ENDPOINT_URL=%s
 export QUEUE_URL=%s
 `

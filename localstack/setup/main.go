@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// timeout limits the whole setup. AWS needs seconds to create a table, but a dead endpoint must not hang.
+// timeout limits the whole setup. An emulator may need long to start DynamoDB, but a dead one must not hang.
 const timeout = 3 * time.Minute
 
 func main() {
@@ -61,21 +61,24 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 }
 
 func ensureResources(ctx context.Context, cfg aws.Config, opts options, found *resourceReport) error {
+	api, err := opts.newClients(cfg)
+	if err != nil {
+		return err
+	}
 	if opts.queue != "" {
-		queues := opts.sqsClient(cfg)
-		queue, err := ensureQueues(ctx, queues, opts, found)
+		queue, err := ensureQueues(ctx, api.sqs, opts, found)
 		if err != nil {
 			return err
 		}
 		found.queueURL = queue.url
 		if opts.topic != "" {
-			if err := ensureTopic(ctx, opts.snsClient(cfg), queues, opts, queue, found); err != nil {
+			if err := ensureTopic(ctx, api.sns, api.sqs, opts, queue, found); err != nil {
 				return err
 			}
 		}
 	}
 	if opts.table != "" {
-		return ensureTable(ctx, opts.dynamoClient(cfg), opts.table, found)
+		return ensureTable(ctx, api.dynamo, opts.table, found)
 	}
 	return nil
 }

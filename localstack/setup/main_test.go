@@ -2,19 +2,25 @@ package main
 
 import (
 	"bytes"
+	"context"
+	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
+const closedPort = "http://127.0.0.1:1"
+
 // TestRunTwiceThenDiffer takes the program's whole way over the SDK to a server. Not parallel: it sets the environment.
 func TestRunTwiceThenDiffer(t *testing.T) {
-	t.Setenv("AWS_ACCESS_KEY_ID", "test")
-	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
-	t.Setenv("AWS_ENDPOINT_URL_SQS", "http://127.0.0.1:1") // the flag must win over it
+	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_ENDPOINT_URL_SQS": closedPort}) // The flag must win over it.
 	url := serve(t)
 
 	for _, want := range []string{"created", "exists as wanted"} {
@@ -40,14 +46,67 @@ func TestRunTwiceThenDiffer(t *testing.T) {
 	}
 }
 
-func TestNoRegionAndNoEndpointIsRejected(t *testing.T) {
-	for _, name := range []string{"AWS_REGION", "AWS_DEFAULT_REGION", "AWS_PROFILE", "AWS_ENDPOINT_URL"} {
-		t.Setenv(name, "")
+func TestServiceWithoutAnEmulatorIsRefusedBeforeAnyCall(t *testing.T) {
+	type env = map[string]string
+	for name, c := range map[string]struct {
+		env        env
+		args, want string
+	}{
+		"no endpoint": {want: "no endpoint for SQS"},
+		"only SQS":    {env: env{"AWS_ENDPOINT_URL_SQS": closedPort}, want: "no endpoint for DynamoDB"},
+		"a topic without SNS": {
+			env:  env{"AWS_ENDPOINT_URL_SQS": closedPort, "AWS_ENDPOINT_URL_DYNAMODB": closedPort},
+			args: "-topic orders", want: "no endpoint for SNS",
+		},
+		"endpoints are ignored": {
+			env:  env{"AWS_ENDPOINT_URL": closedPort, "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "true"},
+			want: "no endpoint for SQS",
+		},
+		"AWS in a variable": {
+			env:  env{"AWS_ENDPOINT_URL": closedPort, "AWS_ENDPOINT_URL_DYNAMODB": "https://dynamodb.eu-west-1.api.aws"},
+			want: "belongs to AWS",
+		},
+		"AWS in the flag": {args: "-endpoint http://SQS.cn-north-1.AmazonAWS.com.cn", want: "belongs to AWS"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			vars := env{"AWS_REGION": "eu-west-1", "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}
+			maps.Copy(vars, c.env)
+			basetest.SetIsolatedAWSEnv(t, vars)
+			ctx, cancel := context.WithCancel(t.Context())
+			cancel() // A call would now fail with another error, and reach nobody.
+			err := run(ctx, strings.Fields(c.args), io.Discard, io.Discard)
+			if err == nil || !strings.Contains(err.Error(), c.want) {
+				t.Errorf("got error %v, want %q", err, c.want)
+			}
+		})
 	}
-	t.Setenv("AWS_CONFIG_FILE", t.TempDir()+"/none")
-	_, err := setup(t)
-	if err == nil || !strings.Contains(err.Error(), "set AWS_REGION or give -region") {
-		t.Errorf("got error %v, want it to ask for a region", err)
+}
+
+func TestOnlyTheNeededServiceNeedsAnEndpoint(t *testing.T) {
+	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_ENDPOINT_URL_SQS": serve(t)})
+	if _, err := setup(t, "-table", ""); err != nil {
+		t.Error(err)
+	}
+}
+
+// The endpoint could be a tunnel to AWS, which no check of its name can tell.
+func TestProfileGivesItsEndpointButNotItsCredentials(t *testing.T) {
+	aws := awstest.New()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if got := r.Header.Get("Authorization"); !strings.Contains(got, "Credential=test/") {
+			t.Errorf("got the signature %q, want one of the key test", got)
+		}
+		aws.ServeHTTP(w, r)
+	}))
+	defer server.Close()
+	file := filepath.Join(t.TempDir(), "config")
+	profile := "[default]\naws_access_key_id = real\naws_secret_access_key = real\nendpoint_url = " + server.URL
+	if err := os.WriteFile(file, []byte(profile), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_CONFIG_FILE": file})
+	if _, err := setup(t); err != nil {
+		t.Error(err)
 	}
 }
 
@@ -73,8 +132,7 @@ func serve(t *testing.T) string {
 }
 
 func TestServerWithoutDynamoDBIsExplained(t *testing.T) {
-	t.Setenv("AWS_ACCESS_KEY_ID", "test")
-	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
+	basetest.SetIsolatedAWSEnv(t, nil)
 	aws := awstest.New()
 	aws.Inject(awstest.FailBefore("", http.StatusNotImplemented, "InternalFailure"))
 	server := httptest.NewServer(aws)

@@ -1,20 +1,11 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
-	"os"
 	"strings"
-
-	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/config"
-	"github.com/aws/aws-sdk-go-v2/feature/ec2/imds"
-	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-	"github.com/aws/aws-sdk-go-v2/service/sns"
-	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
 	"github.com/claimonce/claimonce/localstack/internal/queueattrs"
@@ -46,8 +37,8 @@ func parseFlags(args []string, stderr io.Writer) (options, error) {
 	fs.StringVar(&o.table, "table", "claimonce", "`name` of the table; none if empty")
 	fs.StringVar(&o.topic, "topic", "", "`name` of an SNS topic that delivers to the queue")
 	fs.BoolVar(&o.rawDelivery, "raw", false, "deliver the topic's messages without an SNS envelope")
-	fs.StringVar(&o.region, "region", "", "AWS `region` (default: from the environment, or us-east-1 with an endpoint)")
-	fs.StringVar(&o.endpoint, "endpoint", "", "`URL` of a server to use instead of AWS (default: AWS_ENDPOINT_URL)")
+	fs.StringVar(&o.region, "region", "", "AWS `region` (default: from the environment, or us-east-1)")
+	fs.StringVar(&o.endpoint, "endpoint", "", "`URL` of the emulator (default: AWS_ENDPOINT_URL)")
 	fs.IntVar(&o.maxReceives, "max-receive-count", queueattrs.MaxReceives,
 		"receives after which SQS moves a message to the dead-letter queue, 1 to 1000")
 	if err := fs.Parse(args); err != nil {
@@ -86,60 +77,4 @@ func (o options) validate() error {
 		"-topic %q and -queue %q: let both or neither end in %s, or order is lost", o.topic, o.queue, fifoSuffix)
 	p.AddIf(o.maxReceives < 1 || o.maxReceives > 1000, "-max-receive-count %d: SQS accepts 1 to 1000", o.maxReceives)
 	return errors.Join(p...)
-}
-
-// loadAWSConfig loads the SDK's configuration.
-// It checks region and credentials, because the SDK's own errors are unclear.
-func (o options) loadAWSConfig(ctx context.Context) (aws.Config, error) {
-	var load []func(*config.LoadOptions) error
-	if o.region != "" {
-		load = append(load, config.WithRegion(o.region))
-	}
-	emulated := o.endpoint != "" || os.Getenv("AWS_ENDPOINT_URL") != ""
-	if emulated { // Asking for an EC2 role hangs for seconds outside EC2.
-		load = append(load, config.WithEC2IMDSClientEnableState(imds.ClientDisabled))
-	}
-	cfg, err := config.LoadDefaultConfig(ctx, load...)
-	if err != nil {
-		return aws.Config{}, fmt.Errorf("the AWS configuration does not load: %w", err)
-	}
-	if cfg.Region == "" {
-		if !emulated {
-			return aws.Config{}, errors.New("no region: set AWS_REGION or give -region")
-		}
-		cfg.Region = "us-east-1"
-	}
-	if _, err := cfg.Credentials.Retrieve(ctx); err != nil {
-		if emulated {
-			return aws.Config{}, fmt.Errorf("no credentials: an emulator takes any, "+
-				"so export AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test: %w", err)
-		}
-		return aws.Config{}, fmt.Errorf("no credentials: set AWS_PROFILE, or sign in as the AWS CLI does: %w", err)
-	}
-	return cfg, nil
-}
-
-// sqsClient sets the flag's endpoint on the client: on the configuration, AWS_ENDPOINT_URL_SQS would win over the flag.
-func (o options) sqsClient(cfg aws.Config) *sqs.Client {
-	return sqs.NewFromConfig(cfg, func(client *sqs.Options) {
-		if o.endpoint != "" {
-			client.BaseEndpoint = &o.endpoint
-		}
-	})
-}
-
-func (o options) snsClient(cfg aws.Config) *sns.Client {
-	return sns.NewFromConfig(cfg, func(client *sns.Options) {
-		if o.endpoint != "" {
-			client.BaseEndpoint = &o.endpoint
-		}
-	})
-}
-
-func (o options) dynamoClient(cfg aws.Config) *dynamodb.Client {
-	return dynamodb.NewFromConfig(cfg, func(client *dynamodb.Options) {
-		if o.endpoint != "" {
-			client.BaseEndpoint = &o.endpoint
-		}
-	})
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -33,8 +34,8 @@ type queueSpec struct {
 	attributes map[string]string
 }
 
-// existingQueue holds the address and the access policy of an existing queue.
-type existingQueue struct{ url, arn, policy string }
+// existingQueue holds the address and the policies of an existing queue.
+type existingQueue struct{ name, url, arn, policy, redriveAllowPolicy string }
 
 // redrivePolicy is the RedrivePolicy attribute. SQS takes the count as a number or a string and gives back either.
 type redrivePolicy struct {
@@ -48,8 +49,30 @@ func ensureQueues(ctx context.Context, api sqsAPI, o options, found *resourceRep
 	if err != nil {
 		return existingQueue{}, err
 	}
-	return ensureQueue(ctx, api, queueSpec{"queue", o.queue, queueattrs.WorkerQueueAttributes(dead.arn, o.maxReceives)},
-		found)
+	attributes := queueattrs.WorkerQueueAttributes(dead.arn, o.maxReceives)
+	work, err := ensureQueue(ctx, api, queueSpec{"queue", o.queue, attributes}, found)
+	if err != nil {
+		return existingQueue{}, err
+	}
+	return work, ensureRedriveAllowPolicy(ctx, api, dead, work, found)
+}
+
+// ensureRedriveAllowPolicy reserves the dead-letter queue for the work queue, unless it has such a policy already.
+func ensureRedriveAllowPolicy(ctx context.Context, api sqsAPI, dead, work existingQueue, found *resourceReport) error {
+	if dead.redriveAllowPolicy != "" {
+		if !strings.Contains(dead.redriveAllowPolicy, strconv.Quote(work.arn)) {
+			found.addDifferences("dead-letter queue "+dead.name,
+				fmt.Sprintf("RedriveAllowPolicy is %s, wanted byQueue for %s", dead.redriveAllowPolicy, work.arn))
+		}
+		return nil
+	}
+	_, err := api.SetQueueAttributes(ctx, &sqs.SetQueueAttributesInput{
+		QueueUrl: &dead.url, Attributes: queueattrs.RedriveAllowPolicy(work.arn),
+	})
+	if err != nil {
+		return fmt.Errorf("dead-letter queue %s: setting its RedriveAllowPolicy: %w", dead.name, err)
+	}
+	return nil
 }
 
 // ensureQueue creates a missing queue, or compares the settings of an existing queue.
@@ -77,7 +100,10 @@ func ensureQueue(ctx context.Context, api sqsAPI, want queueSpec, found *resourc
 		differences = diffAttributes(want.attributes, got.Attributes)
 	}
 	found.addResource(want.role+" "+want.name, url, created, differences)
-	return existingQueue{url: url, arn: arn, policy: got.Attributes["Policy"]}, nil
+	return existingQueue{
+		name: want.name, url: url, arn: arn,
+		policy: got.Attributes["Policy"], redriveAllowPolicy: got.Attributes["RedriveAllowPolicy"],
+	}, nil
 }
 
 // getOrCreateQueue looks for the queue first. If attributes differ, CreateQueue fails without naming them.

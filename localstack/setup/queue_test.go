@@ -104,6 +104,20 @@ func TestQueuesAreCreatedOnce(t *testing.T) {
 	}
 }
 
+func TestDeadLetterQueueAcceptsOnlyItsOwnQueue(t *testing.T) {
+	t.Parallel()
+	api := &fakeSQS{queues: map[string]map[string]string{}}
+	ensured(t, api, "-queue", "pay")
+	other := ensured(t, api, "-queue", "scratch", "-dlq", "pay-dlq")
+	want := `{"redrivePermission":"byQueue","sourceQueueArns":["arn:aws:sqs:us-east-1:000000000000:pay"]}`
+	if got := api.queues["pay-dlq"]["RedriveAllowPolicy"]; got != want {
+		t.Errorf("got RedriveAllowPolicy %q, want %s", got, want)
+	}
+	if err := other.err(); err == nil || !strings.Contains(err.Error(), "pay-dlq: RedriveAllowPolicy is") {
+		t.Errorf("got error %v for another queue, want it to name the policy", err)
+	}
+}
+
 func TestFIFOQueueHasFIFODeadLetterQueue(t *testing.T) {
 	t.Parallel()
 	api := &fakeSQS{queues: map[string]map[string]string{}}

@@ -68,11 +68,15 @@ ready_hook() {
   CLAIMONCE_SETUP="$RUN_DIR/setup" AWS_ENDPOINT_URL=$LOCAL_ENDPOINT sh localstack/ready.d/10-claimonce.sh
 }
 
-local_worker() { AWS_ENDPOINT_URL=$LOCAL_ENDPOINT worker_pays_once "$@"; } # FLAG...
+local_worker() { # FLAG...
+  local queue=$LOCAL_QUEUE
+  [ "${1:-}" != -fifo ] || queue+=.fifo
+  AWS_ENDPOINT_URL=$LOCAL_ENDPOINT worker_pays_once -queue-url "$queue" -table claimonce "$@"
+}
 
 # Both runs send the same keys (-run) to one provider's journal (-journal), so that the second meets only duplicates.
 same_requests() { # NAME
-  local_worker -source sqs -store dynamo -queue-url "$LOCAL_QUEUE" -table claimonce -run ci -journal "$RUN_DIR/journal"
+  local_worker -run ci -journal "$RUN_DIR/journal"
   cp "$RUN_DIR/journal" "$RUN_DIR/$1.journal"
 }
 
@@ -85,7 +89,8 @@ on_localstack() { # URL
 
 # ministack keeps the records, because LocalStack would have to download its DynamoDB.
 worker_on_localstack() { # URL
+  local queue
   export AWS_ENDPOINT_URL=$LOCAL_ENDPOINT AWS_ENDPOINT_URL_SQS=$1
-  go run ./localstack/setup
-  worker_pays_once
+  queue=$(go run ./localstack/setup | sed -n 's/^queue .*, //p')
+  worker_pays_once -queue-url "${queue:?setup printed no queue}" -table claimonce
 }

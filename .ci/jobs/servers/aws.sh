@@ -13,7 +13,8 @@ quick_tests_on_ministack() { # URL
   # shellcheck disable=SC2046 # one word for each package
   aws_tests ministack "$1" "$1" -short $(aws_packages)
   AWS_ENDPOINT_URL=$1 check 'localstack/setup on ministack' go run ./localstack/setup
-  AWS_ENDPOINT_URL=$1 check 'examples/worker on ministack: every operation took effect once' worker_pays_once
+  AWS_ENDPOINT_URL=$1 check 'examples/worker on ministack: every operation took effect once' worker_pays_once \
+    -queue-url "$1/000000000000/claimonce-refunds" -table claimonce
 }
 
 # aws_packages prints each package with integration tests that no other part runs. So a new one is never forgotten.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -59,5 +60,12 @@ func checkRegionAndCredentials(ctx context.Context, env aws.Config) error {
 
 // IsEmulator reports whether an endpoint belongs to a local server, and not to AWS.
 func IsEmulator(endpoint string) bool {
-	return strings.HasPrefix(endpoint, "http://") && !strings.Contains(endpoint, ".amazonaws.com")
+	return strings.HasPrefix(endpoint, "http://") && !IsAWSEndpoint(endpoint)
+}
+
+// IsAWSEndpoint reports whether an endpoint is in one of AWS's public domains.
+func IsAWSEndpoint(endpoint string) bool {
+	return slices.ContainsFunc([]string{".amazonaws.", ".api.aws", ".amazonwebservices."}, func(domain string) bool {
+		return strings.Contains(strings.ToLower(endpoint), domain)
+	})
 }

@@ -12,7 +12,11 @@ func SetIsolatedAWSEnv(t *testing.T, vars map[string]string) {
 	t.Helper()
 	for _, pair := range os.Environ() {
 		if name, _, _ := strings.Cut(pair, "="); strings.HasPrefix(name, "AWS_") {
-			t.Setenv(name, "")
+			t.Setenv(name, "") // It restores the variable when the test ends.
+			// The SDK tells an empty endpoint variable from a missing one.
+			if err := os.Unsetenv(name); err != nil {
+				t.Fatal(err)
+			}
 		}
 	}
 	nowhere := filepath.Join(t.TempDir(), "none")

@@ -16,6 +16,14 @@ func DeadLetterAttributes() map[string]string {
 	}
 }
 
+// RedriveAllowPolicy returns the attribute that reserves a dead-letter queue for one queue. Without it, any queue of
+// the account can add dead letters, which a redrive then gives to the worker.
+func RedriveAllowPolicy(queueARN string) map[string]string {
+	return map[string]string{
+		"RedriveAllowPolicy": fmt.Sprintf(`{"redrivePermission":"byQueue","sourceQueueArns":[%q]}`, queueARN),
+	}
+}
+
 // WorkerQueueAttributes returns the attributes of the queue that a worker reads.
 func WorkerQueueAttributes(deadLetterARN string, maxReceives int) map[string]string {
 	policy := fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":%d}`, deadLetterARN, maxReceives)

@@ -39,3 +39,14 @@ resource "aws_sqs_queue" "work" {
     maxReceiveCount     = local.settings.maxReceiveCount
   })
 }
+
+# By default, any queue of the account can add dead letters, which a redrive would then give to the worker.
+resource "aws_sqs_queue_redrive_allow_policy" "dead_letters" {
+  for_each = var.queues
+
+  queue_url = aws_sqs_queue.dead_letters[each.key].url
+  redrive_allow_policy = jsonencode({
+    redrivePermission = "byQueue"
+    sourceQueueArns   = [aws_sqs_queue.work[each.key].arn]
+  })
+}

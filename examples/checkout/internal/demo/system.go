@@ -111,7 +111,8 @@ func (s *shopHarness) startFakeAWS(ctx context.Context) (queueURL string, err er
 	for name, value := range map[string]string{
 		"AWS_ENDPOINT_URL": socket.URL(), "AWS_ENDPOINT_URL_SQS": socket.URL(),
 		"AWS_ENDPOINT_URL_DYNAMODB": socket.URL(), "AWS_REGION": "us-east-1",
-		"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "", "AWS_PROFILE": "",
+		"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "false", "AWS_PROFILE": "",
+		"AWS_USE_FIPS_ENDPOINT": "false", "AWS_USE_DUALSTACK_ENDPOINT": "false",
 		"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_SESSION_TOKEN": "",
 	} {
 		if err := os.Setenv(name, value); err != nil {

@@ -8,7 +8,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
-	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/examples/payout/pay"
@@ -52,17 +51,15 @@ func openDynamo(ctx context.Context, cfg dedupe.Config) (database, error) {
 
 // createQueue creates the worker's queue and its dead-letter queue.
 func createQueue(ctx context.Context, client *awssqs.Client) (url string, _ error) {
-	dlq, err := client.CreateQueue(ctx, &awssqs.CreateQueueInput{QueueName: aws.String("payouts-dead")})
-	if err != nil {
-		return "", err
-	}
-	described, err := client.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{
-		QueueUrl: dlq.QueueUrl, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameQueueArn},
+	const arn = "arn:aws:sqs:us-east-1:000000000000:payouts" // on the embedded server
+	allow := fmt.Sprintf(`{"redrivePermission":"byQueue","sourceQueueArns":[%q]}`, arn)
+	_, err := client.CreateQueue(ctx, &awssqs.CreateQueueInput{
+		QueueName: aws.String("payouts-dead"), Attributes: map[string]string{"RedriveAllowPolicy": allow},
 	})
 	if err != nil {
 		return "", err
 	}
-	policy := fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":1000}`, described.Attributes["QueueArn"])
+	policy := fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":1000}`, arn+"-dead")
 	created, err := client.CreateQueue(ctx, &awssqs.CreateQueueInput{
 		QueueName: aws.String("payouts"), Attributes: map[string]string{"RedrivePolicy": policy},
 	})

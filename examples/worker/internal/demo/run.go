@@ -60,9 +60,9 @@ func (o options) validate() error {
 		return fmt.Errorf("-queue-url names an SQS queue, but -source is %q; leave one out", o.source)
 	case o.queueURL != "" && strings.HasSuffix(o.queueURL, fifoSuffix) != o.fifo:
 		return fmt.Errorf("-queue-url %s: use -fifo if and only if the name ends in %s", o.queueURL, fifoSuffix)
-	case o.journal != "" && (o.store == "memory" || o.table == "" && !hasEndpointEnv("DYNAMODB")):
+	case o.journal != "" && (o.store == "memory" || o.table == ""):
 		return errors.New("-journal keeps the provider's refunds between runs, but the records end with this " +
-			"process: a second run would pay again; use -table or AWS_ENDPOINT_URL with it")
+			"process: a second run would pay again; use -table with it")
 	}
 	return nil
 }
@@ -74,15 +74,13 @@ func Run(ctx context.Context, build ConfigBuilder, args []string, stdout, stderr
 	fs.SetOutput(stderr)
 	fs.StringVar(&o.source, "source", "sqs", "where messages come from: sqs, kafka, or memory")
 	fs.StringVar(&o.store, "store", "dynamo", "where records are kept: dynamo, or memory")
-	fs.StringVar(&o.queueURL, "queue-url", "",
-		"`URL` of the SQS queue (default: claimonce-refunds at AWS_ENDPOINT_URL, or else a queue in this process)")
+	fs.StringVar(&o.queueURL, "queue-url", "", "`URL` of the SQS queue (default: a queue in this process)")
 	fs.StringVar(&o.brokers, "brokers", "", "Kafka `addresses`, such as a:9092,b:9092; missing topics are created\n"+
-		"(default: KAFKA_BROKERS, or else a broker in this process)")
-	fs.StringVar(&o.table, "table", "",
-		"`name` of the DynamoDB table (default: claimonce at AWS_ENDPOINT_URL, or else a table in this process)")
+		"(default: a broker in this process)")
+	fs.StringVar(&o.table, "table", "", "`name` of the DynamoDB table (default: a table in this process)")
 	fs.StringVar(&o.input, "input", "", "`file` of requests, one JSON object per line (default: the bundled file)")
 	fs.IntVar(&o.workers, "workers", 0, "`number` of handlers that run at a time (default 16)")
-	fs.BoolVar(&o.fifo, "fifo", false, "use an SQS FIFO queue, by default claimonce-refunds.fifo")
+	fs.BoolVar(&o.fifo, "fifo", false, "use an SQS FIFO queue")
 	fs.BoolVar(&o.sns, "sns", false, "wrap each message in an SNS envelope")
 	fs.BoolVar(&o.json, "json", false, "print the summary as one line of JSON")
 	fs.BoolVar(&o.log, "log", false, "show the worker's log instead of the progress")

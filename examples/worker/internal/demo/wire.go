@@ -1,12 +1,9 @@
 package demo
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
-	"maps"
-	"os"
 	"strings"
 	"time"
 
@@ -15,7 +12,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
-	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/adapters/memqueue"
 	"github.com/claimonce/claimonce/adapters/sqs"
@@ -36,7 +32,7 @@ type backends struct {
 
 func newRunName() string { return strings.ToLower(rand.Text()[:8]) }
 
-// openBackends picks the backends: in this process, unless a flag or the SDK's environment names a server.
+// openBackends picks the backends: in this process, unless a flag names a queue, a table or brokers.
 func openBackends(ctx context.Context, o options) (backends, error) {
 	if err := o.validate(); err != nil {
 		return backends{}, err
@@ -52,7 +48,7 @@ func openBackends(ctx context.Context, o options) (backends, error) {
 	case "sqs":
 		p.source, p.send, sourceName, err = openSQSQueue(ctx, o, local)
 	case "kafka":
-		p.source, p.send, sourceName, err = openKafkaTopic(ctx, cmp.Or(o.brokers, os.Getenv("KAFKA_BROKERS")))
+		p.source, p.send, sourceName, err = openKafkaTopic(ctx, o.brokers)
 	default:
 		err = fmt.Errorf("-source %q is not known; use sqs, kafka or memory", o.source)
 	}
@@ -85,12 +81,6 @@ func (e *embeddedAWS) config() aws.Config {
 	}
 }
 
-// hasEndpointEnv reports whether the environment names a server for a service. The example uses its default names only
-// on such a server. It never touches an AWS account unless a flag names the queue or the table.
-func hasEndpointEnv(service string) bool {
-	return os.Getenv("AWS_ENDPOINT_URL") != "" || os.Getenv("AWS_ENDPOINT_URL_"+service) != ""
-}
-
 func openSQSQueue(ctx context.Context, o options, local *embeddedAWS) (queue.Source, requestSender, string, error) {
 	cfg := sqs.Config{WaitTime: time.Second} // A short poll lets the demo end soon.
 	suffix, kind := "", "SQS queue"
@@ -101,7 +91,7 @@ func openSQSQueue(ctx context.Context, o options, local *embeddedAWS) (queue.Sou
 		cfg.Envelope = sqs.SNS
 		kind += " behind an SNS topic"
 	}
-	if o.queueURL == "" && !hasEndpointEnv("SQS") {
+	if o.queueURL == "" {
 		client := awssqs.NewFromConfig(local.config())
 		url, err := makeQueue(ctx, client, suffix)
 		if err != nil {
@@ -115,22 +105,12 @@ func openSQSQueue(ctx context.Context, o options, local *embeddedAWS) (queue.Sou
 		return nil, nil, "", err
 	}
 	client := awssqs.NewFromConfig(env)
-	url := o.queueURL
-	if url == "" {
-		name := defaultQueue + suffix
-		out, err := client.GetQueueUrl(ctx, &awssqs.GetQueueUrlInput{QueueName: &name})
-		if err != nil {
-			return nil, nil, "", fmt.Errorf("the queue %s: %w; make it with go run ./localstack/setup -queue %s",
-				name, err, name)
-		}
-		url = aws.ToString(out.QueueUrl)
-	}
-	src, err := sqs.New(client, url, cfg)
-	return src, sendSQS(client, url, o), "the " + kind + " " + url, err
+	src, err := sqs.New(client, o.queueURL, cfg)
+	return src, sendSQS(client, o.queueURL, o), "the " + kind + " " + o.queueURL, err
 }
 
 func openDynamoTable(ctx context.Context, o options, local *embeddedAWS) (store.Store, string, error) {
-	if o.table == "" && !hasEndpointEnv("DYNAMODB") {
+	if o.table == "" {
 		client := dynamodb.NewFromConfig(local.config())
 		if _, err := dynamo.Setup(ctx, client, defaultTable); err != nil {
 			return nil, "", err
@@ -138,40 +118,33 @@ func openDynamoTable(ctx context.Context, o options, local *embeddedAWS) (store.
 		s, err := dynamo.New(client, defaultTable, dynamo.Config{})
 		return s, "a DynamoDB table in this process", err
 	}
-	table := o.table
-	if table == "" {
-		table = defaultTable
-	}
-	s := dynamo.Table(table)
-	return s, "the DynamoDB table " + table, s.Check(ctx) // No input is sent if the table is missing.
+	s := dynamo.Table(o.table)
+	return s, "the DynamoDB table " + o.table, s.Check(ctx) // No input is sent if the table is missing.
 }
 
-// Names that localstack/setup gives by default.
+// Names on the embedded server.
 const (
 	defaultQueue = "claimonce-refunds"
 	defaultTable = "claimonce"
 	fifoSuffix   = ".fifo"
+	arnPrefix    = "arn:aws:sqs:us-east-1:000000000000:"
 )
 
 // makeQueue makes a queue with dead letters, as localstack/setup does on a server.
 func makeQueue(ctx context.Context, client *awssqs.Client, suffix string) (url string, err error) {
-	dead, err := client.CreateQueue(ctx, &awssqs.CreateQueueInput{
-		QueueName: aws.String(defaultQueue + "-dlq" + suffix), Attributes: withFIFOAttribute(suffix, nil),
-	})
-	if err != nil {
-		return "", err
-	}
-	attrs, err := client.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{
-		QueueUrl: dead.QueueUrl, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameQueueArn},
+	work, dead := defaultQueue+suffix, defaultQueue+"-dlq"+suffix
+	_, err = client.CreateQueue(ctx, &awssqs.CreateQueueInput{
+		QueueName: &dead, Attributes: withFIFOAttribute(suffix, map[string]string{
+			"RedriveAllowPolicy": fmt.Sprintf(`{"redrivePermission":"byQueue","sourceQueueArns":[%q]}`, arnPrefix+work),
+		}),
 	})
 	if err != nil {
 		return "", err
 	}
 	out, err := client.CreateQueue(ctx, &awssqs.CreateQueueInput{
-		QueueName: aws.String(defaultQueue + suffix), Attributes: withFIFOAttribute(suffix, map[string]string{
+		QueueName: &work, Attributes: withFIFOAttribute(suffix, map[string]string{
 			"VisibilityTimeout": "60",
-			"RedrivePolicy": fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"100"}`,
-				attrs.Attributes["QueueArn"]),
+			"RedrivePolicy":     fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"100"}`, arnPrefix+dead),
 		}),
 	})
 	if err != nil {
@@ -182,12 +155,10 @@ func makeQueue(ctx context.Context, client *awssqs.Client, suffix string) (url s
 
 // withFIFOAttribute adds the FIFO attribute. A standard queue rejects this attribute, even with the value false.
 func withFIFOAttribute(suffix string, attrs map[string]string) map[string]string {
-	all := map[string]string{}
-	maps.Copy(all, attrs)
 	if suffix == fifoSuffix {
-		all["FifoQueue"] = "true"
+		attrs["FifoQueue"] = "true"
 	}
-	return all
+	return attrs
 }
 
 // openMemoryQueue returns an in-memory source and its producer.

@@ -48,6 +48,14 @@ run "queues" {
     error_message = "Dead letters go to the queue made for them."
   }
   assert {
+    condition = alltrue([
+      for name, queue in aws_sqs_queue.work :
+      aws_sqs_queue_redrive_allow_policy.dead_letters[name].queue_url == aws_sqs_queue.dead_letters[name].url &&
+      jsondecode(aws_sqs_queue_redrive_allow_policy.dead_letters[name].redrive_allow_policy) == { redrivePermission = "byQueue", sourceQueueArns = [queue.arn] }
+    ])
+    error_message = "A dead-letter queue accepts only its own queue."
+  }
+  assert {
     condition     = sort(keys(output.queue_urls)) == tolist(["payouts.fifo", "refunds"])
     error_message = "The outputs name the queues."
   }

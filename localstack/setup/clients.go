@@ -1,0 +1,83 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/feature/ec2/imds"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/sns"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	"github.com/claimonce/claimonce/internal/aws/awsclient"
+)
+
+// loadAWSConfig reads the SDK's endpoints and region, but never the user's secret key. So AWS rejects every call, even
+// through a tunnel that looks like an emulator.
+func (o options) loadAWSConfig(ctx context.Context) (aws.Config, error) {
+	keyID := cmp.Or(os.Getenv("AWS_ACCESS_KEY_ID"), "test") // Some emulators keep each key's resources apart.
+	cfg, err := config.LoadDefaultConfig(ctx,
+		config.WithRegion(o.region),
+		config.WithDefaultRegion("us-east-1"),
+		config.WithCredentialsProvider(credentials.NewStaticCredentialsProvider(keyID, "test", "")),
+		config.WithEC2IMDSClientEnableState(imds.ClientDisabled),
+	)
+	if err != nil {
+		return aws.Config{}, fmt.Errorf("the AWS configuration does not load: %w", err)
+	}
+	return cfg, nil
+}
+
+type clients struct {
+	sqs    *sqs.Client
+	sns    *sns.Client
+	dynamo *dynamodb.Client
+}
+
+// newClients fails unless each service that the flags need has an emulator.
+// It asks the clients for their endpoints, because only the SDK knows which variable or profile wins.
+func (o options) newClients(cfg aws.Config) (clients, error) {
+	// The flag is set on each client. On the configuration, AWS_ENDPOINT_URL_SQS would win over it.
+	var endpoint *string
+	if o.endpoint != "" {
+		endpoint = &o.endpoint
+	}
+	c := clients{
+		sqs: sqs.NewFromConfig(cfg, func(s *sqs.Options) { s.BaseEndpoint = cmp.Or(endpoint, s.BaseEndpoint) }),
+		sns: sns.NewFromConfig(cfg, func(s *sns.Options) { s.BaseEndpoint = cmp.Or(endpoint, s.BaseEndpoint) }),
+		dynamo: dynamodb.NewFromConfig(cfg, func(d *dynamodb.Options) {
+			d.BaseEndpoint = cmp.Or(endpoint, d.BaseEndpoint)
+		}),
+	}
+	var err error
+	if o.queue != "" {
+		err = requireEmulator("SQS", c.sqs.Options().BaseEndpoint)
+	}
+	if o.topic != "" {
+		err = errors.Join(err, requireEmulator("SNS", c.sns.Options().BaseEndpoint))
+	}
+	if o.table != "" {
+		err = errors.Join(err, requireEmulator("DynamoDB", c.dynamo.Options().BaseEndpoint))
+	}
+	if err != nil {
+		return clients{}, fmt.Errorf("%w\nsetup serves only emulators: name yours with -endpoint or AWS_ENDPOINT_URL, "+
+			"or start one with -local; for an AWS account, see docs/infrastructure.md", err)
+	}
+	return c, nil
+}
+
+func requireEmulator(service string, endpoint *string) error {
+	switch url := aws.ToString(endpoint); {
+	case url == "":
+		return fmt.Errorf("there is no endpoint for %s", service)
+	case awsclient.IsAWSEndpoint(url):
+		return fmt.Errorf("the endpoint for %s belongs to AWS: %s", service, url)
+	}
+	return nil
+}
