@@ -121,9 +121,7 @@ func containsInterface(t reflect.Type, seen map[reflect.Type]bool) bool {
 
 func redactError(err error) error {
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		if e.Field != "" { // The path consists of the structs' own names. It leaves out the keys of maps.
-			return fmt.Errorf("the field %s at byte %d does not fit the type %s", e.Field, e.Offset, e.Type)
-		}
+		// e.Field is left out, because since Go 1.27 it includes the keys of maps, which come from the input.
 		return fmt.Errorf("the value at byte %d does not fit the type %s", e.Offset, e.Type)
 	}
 	if e, ok := errors.AsType[*json.SyntaxError](err); ok {

@@ -12,14 +12,14 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
 )
 
-func TestErrorsNameTheFieldAndQuoteNothing(t *testing.T) {
+func TestErrorsSayWhereAndQuoteNothing(t *testing.T) {
 	t.Parallel()
 	type order struct {
 		Cards map[string]struct{ Cents int } `json:"cards"`
 		At    time.Time
 	}
 	for body, want := range map[string]string{
-		`{"cards":{"secret":{"cents":"secret"}}}`: "the field cards.Cents at byte",
+		`{"cards":{"secret":{"cents":"secret"}}}`: "does not fit the type int",
 		`{"at":"secret"}`:                         "no JSON value of the type",
 		`"secret"`:                                "the value at byte",
 		`secret`:                                  "no valid JSON at byte 1",
