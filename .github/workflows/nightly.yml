@@ -18,6 +18,9 @@ jobs:
       fail-fast: false
       matrix:
         job: [lint, test, docs, servers, faults, ecosystem, release]
+        go: ["1.26"]
+        include:
+          - {job: test, go: stable} # The part ecosystem/laptop also uses the newest Go.
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -25,7 +28,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: "1.26"
+          go-version: ${{ matrix.go }}
           check-latest: true
           # Each job compiles other things. The last path gives it a cache of its own.
           cache-dependency-path: |

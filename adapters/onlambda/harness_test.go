@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -33,6 +34,7 @@ import (
 
 func TestMain(m *testing.M) {
 	basetest.ReduceGC()
+	_ = os.Unsetenv("AWS_LAMBDA_FUNCTION_NAME") // With it, the examples would also print metrics.
 	m.Run()
 }
 

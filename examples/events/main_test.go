@@ -11,7 +11,10 @@ import (
 )
 
 func TestRepeatedEventShipsOnce(t *testing.T) {
-	t.Parallel()
+	// Without an endpoint, localtest starts its own servers. Delete this loop to test on LocalStack.
+	for _, name := range []string{"AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_SQS", "AWS_ENDPOINT_URL_DYNAMODB"} {
+		t.Setenv(name, "")
+	}
 	stack := localtest.New(t)
 	for _, id := range []string{"first", "repeat"} {
 		stack.Send(consumertest.Message("", `{"version":"0","id":"`+id+`","source":"shop","detail-type":"Paid",

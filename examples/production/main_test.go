@@ -98,7 +98,13 @@ func TestGracePeriodCoversTheLongestStop(t *testing.T) {
 func startTable(t *testing.T) {
 	server := httptest.NewServer(awstest.New())
 	t.Cleanup(server.Close)
+	for _, variable := range os.Environ() { // The developer's own settings could lead to another server.
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
+			t.Setenv(name, "")
+		}
+	}
 	for name, value := range map[string]string{
+		"AWS_CONFIG_FILE": os.DevNull, "AWS_SHARED_CREDENTIALS_FILE": os.DevNull,
 		"AWS_ENDPOINT_URL_DYNAMODB": server.URL, "AWS_REGION": "us-east-1",
 		"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 	} {

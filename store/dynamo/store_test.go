@@ -166,10 +166,7 @@ func TestDDB22_OpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel /
 
 // A worker that is told to stop while it starts is not misconfigured.
 func TestTableThatIsCanceledDoesNotBlameTheCredentials(t *testing.T) {
-	t.Setenv("AWS_ACCESS_KEY_ID", "test")
-	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
-	t.Setenv("AWS_REGION", "us-east-1")
-	t.Setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:1")
+	basetest.SetIsolatedAWSEnv(t, local("http://127.0.0.1:1"))
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	err := dynamo.Table("records").Check(ctx)

@@ -13,6 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
@@ -197,9 +198,7 @@ func TestCommandLine(t *testing.T) {
 
 // TestNothingIsMadeWithoutConsent takes the program's whole way to a server. Not parallel: it sets the environment.
 func TestNothingIsMadeWithoutConsent(t *testing.T) {
-	for _, name := range []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"} {
-		t.Setenv(name, "test")
-	}
+	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
 	h := newHarness(t)
 	l, err := h.server.Listen("127.0.0.1:0")
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 
 func TestJobThatIsEnqueuedTwiceRunsOnce(t *testing.T) {
 	basetest.SkipIfShort(t)
+	basetest.SetIsolatedAWSEnv(t, nil)
 	stack := localtest.New(t)
 	for _, variable := range stack.Env {
 		name, value, _ := strings.Cut(variable, "=")
