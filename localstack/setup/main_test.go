@@ -63,7 +63,7 @@ func TestServiceWithoutAnEmulatorIsRefusedBeforeAnyCall(t *testing.T) {
 			want: "no endpoint for SQS",
 		},
 		"AWS in a variable": {
-			env:  env{"AWS_ENDPOINT_URL": closedPort, "AWS_ENDPOINT_URL_DYNAMODB": "https://dynamodb.eu-west-1.api.aws"},
+			env:  env{"AWS_ENDPOINT_URL": closedPort, "AWS_ENDPOINT_URL_DYNAMODB": "https://ddb.eu-west-1.api.aws"},
 			want: "belongs to AWS",
 		},
 		"AWS in the flag": {args: "-endpoint http://SQS.cn-north-1.AmazonAWS.com.cn", want: "belongs to AWS"},
