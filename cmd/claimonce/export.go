@@ -434,7 +434,7 @@ func (e *exportCmd) pruneRecord(ctx context.Context, line exportedRecordRef) err
 	if err != nil || !rec.Terminal() || triage.OperatorVisibleRevision(rec) != line.Revision {
 		return err
 	}
-	kept := max(rules.Window, rec.Window) + 2*rules.MaxClockSkew
+	kept := rules.Retention(&rec) + 2*rules.MaxClockSkew
 	done := false
 	count := &e.removed
 	switch {

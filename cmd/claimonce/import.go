@@ -85,7 +85,7 @@ func (a *app) newImportCmd() *cobra.Command {
 	f.BoolVar(&im.asTerminated, "terminated", false,
 		"the keys ended unpaid: record them as terminated, not as completed")
 	f.BoolVar(&im.skipNameCheck, "skip-name-check", false, "accept an operation or tenant that has no records yet")
-	durationVar(f, &im.window, "window", "keep the records this long, if your workers' window is longer")
+	durationVar(f, &im.window, "window", "keep the records this long, if your workers' window or key TTL is longer")
 	numberVar(f, &im.rate, "rate", defaultImportRate, "write at most this `number` per second; 0 means no limit")
 	addKeyListValidationFlags(cmd, &im.keyOptions)
 	cmd.RunE = func(cmd *cobra.Command, files []string) error {

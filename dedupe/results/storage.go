@@ -220,10 +220,11 @@ func digestOf(b []byte) []byte {
 // provider reject an operation's keys, the record and its blob are kept forever: a new record would start again with
 // those rejected keys.
 func blobExpiry(eng *engine.Engine, rec store.Record) time.Time {
-	if rec.Downstream.VoidGeneration > 0 {
-		return time.Time{} // Such a record never expires.
+	retention := eng.Rules().Retention(&rec)
+	if rec.Downstream.VoidGeneration > 0 || retention >= dedupe.Forever {
+		return time.Time{} // A bucket's lifecycle rule would delete a blob that has any expiry.
 	}
-	return eng.LaterNow().Add(max(eng.Config().Window, rec.Window) + 24*time.Hour).Truncate(time.Second)
+	return eng.LaterNow().Add(retention + 24*time.Hour).Truncate(time.Second)
 }
 
 // putBlob retries until ctx ends, even after ErrMisconfigured:

@@ -137,6 +137,23 @@ func TestBlobPutIsRepeated(t *testing.T) {
 	})
 }
 
+func TestBlobIsKeptAsLongAsTheKeyTTLKeepsItsRecord(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	synctest.Test(t, func(t *testing.T) {
+		for keyTTL, want := range map[time.Duration]time.Time{45 * day: time.Now().Add(46 * day), dedupe.Forever: {}} {
+			b := newBlobs()
+			client := newClient(t, newMapStore(), dedupe.SameKey(keyTTL), dedupe.Config{
+				MaxResultBytes: 100, Results: newResultStorage(t, results.Config{Blobs: b}),
+			})
+			rec := completing(t, client, dedupe.Result{Body: []byte(incompressible(1000))})
+			if got, stored := b.Expires[rec.Result.Blob]; !stored || !got.Equal(want) {
+				t.Errorf("a key TTL of %v: got the expiry %v, want %v", keyTTL, got, want)
+			}
+		}
+	})
+}
+
 // A large result may take a while, and credentials that are being replaced are rejected like ones that lack a
 // permission. Only a result that stays unkept for half a lease is left out; of a worker that stops, for half of
 // OutcomeTimeout: the record has the other half.

@@ -68,7 +68,7 @@ func (c *Client) planImport(
 //
 // It never replaces a record. If a key has got one since the plan, the result groups the key by that record. An
 // imported record expires after the dedupe client's retention period (Window), but not before 29 days: a worker runs a
-// message of up to that age.
+// message of up to that age. An import knows no recovery, so that Window must also cover the workers' key TTL.
 //
 // Import first stores one audit entry for each operation. Each key then costs one write and one more entry.
 // The result is also valid after an error, at which Import stops. To go on, make a new plan.

@@ -8,8 +8,9 @@
 //
 // The store deletes nothing, so give the bucket a lifecycle rule. It must expire objects under expires/ within
 // [Config.Prefix] after the longest window of any operation that uses the bucket, plus two days. The window is how long
-// an idempotency key is remembered. Blobs that stay forever are under keep/, which no rule may cover. For the default
-// prefix and a 29-day window, pass this rule to aws s3api put-bucket-lifecycle-configuration:
+// an idempotency key is remembered, so a longer key TTL of dedupe.SameKey counts too. Blobs that stay forever, as with
+// dedupe.Forever, are under keep/, which no rule may cover. For the default prefix and a 29-day window, pass this rule
+// to aws s3api put-bucket-lifecycle-configuration:
 //
 //	{"Rules": [{
 //		"ID": "claimonce", "Status": "Enabled",

@@ -32,7 +32,8 @@ type Config struct {
 	// Default "claimonce". A slash follows it. It may have 512 bytes.
 	Prefix string
 	// Window tells [Store.Check] how long the bucket's lifecycle rule must keep a blob. Set it to the longest window
-	// of any operation that stores results here. Default 29 days, like the window of a client.
+	// or key TTL of any operation that stores results here, except dedupe.Forever, whose blobs no rule deletes.
+	// Default 29 days, like the window of a client.
 	Window time.Duration
 	// KMSKey encrypts the objects with a key of your choice. Set it to that key's id or ARN.
 	// Default: the bucket's own encryption.

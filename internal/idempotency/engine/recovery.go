@@ -18,6 +18,8 @@ type RecoveryPolicy struct {
 	NeedsSteps bool               // it protects only effects inside steps
 	Lookups    ProviderLookups    // nil unless the recovery has lookup functions
 	Err        error              // why the choice is invalid
+	// LongestStepKeyTTL is the longest key TTL that Lookups has for any step.
+	LongestStepKeyTTL time.Duration
 }
 
 // ProviderLookups query providers about interrupted steps. Package reconcile makes them.
@@ -94,5 +96,6 @@ func (eng *Engine) WithRecovery(policy RecoveryPolicy) (*Engine, error) {
 	with := *eng
 	with.cfg.Recovery = policy
 	with.cfg.DownstreamKeyTTL = policy.KeyTTL
+	with.cfg.LongestStepKeyTTL = policy.LongestStepKeyTTL
 	return &with, nil
 }

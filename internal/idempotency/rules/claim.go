@@ -50,7 +50,7 @@ func (m *stateMachine) claim(e Claim) Decision {
 func (m *stateMachine) newRecord(e Claim) *store.Record {
 	return &store.Record{
 		Key: m.rec.Key, Fingerprint: e.Fingerprint, Role: e.Role, State: store.StateInProgress,
-		Labels: maps.Clone(e.Labels), Window: m.Window.Truncate(time.Millisecond), CreatedAt: m.now,
+		Labels: maps.Clone(e.Labels), Window: m.Retention(&store.Record{}), CreatedAt: m.now,
 		Recovery: store.Recovery{
 			Mode: e.Mode, Transactional: e.Transactional, HandlerKind: e.HandlerKind, ReconcileGroup: e.ReconcileGroup,
 			RepeatableJob: e.isRepeatableJob(), Name: e.RecoveryName,
@@ -154,7 +154,7 @@ func (m *stateMachine) startNextAttempt(next *store.Record, e Claim) *store.Reco
 	next.Lease.Owner = e.Owner
 	next.Lease.Fence = max(next.Lease.Fence+1, m.now.UnixMilli())
 	next.Retry.Attempt++
-	next.Window = max(next.Window, m.Window.Truncate(time.Millisecond))
+	next.Window = m.Retention(next)
 	if e.Labels != nil {
 		next.Labels = maps.Clone(e.Labels)
 	}
@@ -262,6 +262,7 @@ const MaxCreatedAtSkew = 24 * time.Hour
 //
 // A window above the default does not raise the limit. The operation may have first run under a shorter window, and
 // that record may be gone. Nobody need notice such a change, because a window can follow a Kafka topic's retention.
+// A long key TTL does not raise it either, because the first run may have had another recovery.
 func (r Rules) MaxOperationAge() time.Duration {
 	return min(r.Window, DefaultWindow) - 2*r.MaxClockSkew
 }

@@ -43,7 +43,7 @@ func violations(limits rules.Rules, rec store.Record, ev rules.Event, d rules.De
 		"it never expires, but should")
 	must(next.ExpiresAt.Nanosecond() == 0, "expires_at is not in whole seconds")
 	must(!d.Write || next.ExpiresAt.IsZero() || next.ExpiresAt.Equal(rec.ExpiresAt) ||
-		!next.ExpiresAt.Before(now.Add(limits.Window)), "the window is cut short")
+		!next.ExpiresAt.Before(now.Add(max(limits.Window, limits.DownstreamKeyTTL))), "the retention is cut short")
 	must(next.State != store.StateInProgress || next.Retry.Attempt >= 1 && next.Retry.Attempt <= limits.MaxAttempts,
 		"it runs without or beyond the count of attempts")
 	must(next.State != store.StateUnknown ||

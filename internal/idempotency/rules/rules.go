@@ -10,12 +10,14 @@ import (
 
 // Rules are the settings that [Rules.Apply] needs. dedupe.Config has their defaults.
 type Rules struct {
-	Window           time.Duration // how long an outcome is remembered
+	Window           time.Duration // how long an outcome is remembered at least: see [Rules.Retention]
 	Lease            time.Duration // how long an owner is presumed alive after its last write
 	MaxClockSkew     time.Duration // how far two clocks may differ
 	MaxAttempts      int           // attempts before an operation is exhausted
 	AttentionAfter   time.Duration // how long a retryable record waits before it is flagged for operators
 	DownstreamKeyTTL time.Duration // how long the provider remembers an idempotency key; 0: not relied on
+	// LongestStepKeyTTL is for a recovery with lookup functions. It is the longest of its steps' [StartStep].KeyTTL.
+	LongestStepKeyTTL time.Duration
 
 	// ClockGap is measured, and no setting. A caller has two clocks, its own and the store's, and either may be the
 	// wrong one. It passes the earlier one as now, and ClockGap says how far the other is ahead.

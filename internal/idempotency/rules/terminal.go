@@ -104,7 +104,7 @@ func (m *stateMachine) importRecord(e OperatorOverride) Decision {
 	// As in a first claim: Window is how long the record is kept, and the fencing token starts at the current time, to
 	// exceed that of an expired record with this key.
 	next := &store.Record{
-		Key: m.rec.Key, Imported: true, Window: m.Window.Truncate(time.Millisecond), CreatedAt: m.now,
+		Key: m.rec.Key, Imported: true, Window: m.Retention(&store.Record{}), CreatedAt: m.now,
 		Lease: store.Lease{Owner: e.NewOwner, Fence: m.now.UnixMilli(), ClaimedAt: m.now},
 	}
 	if e.Terminated {

@@ -11,6 +11,17 @@ import (
 // Besides the state, they decide when the record expires, and whether it is on the attention list, which shows
 // unresolved operations to operators.
 
+// Retention returns how long rec is kept after its end: for the window, or for the longest key TTL if that is longer.
+//
+// A request that comes after the record has expired runs again, under the same downstream keys. A provider that still
+// remembered those would replay its old charge, and the handler would deliver again for one payment.
+//
+// Each claim stores its retention in the record, because an operator or a reconciler may write the end, and does not
+// know the worker's window or recovery.
+func (r Rules) Retention(rec *store.Record) time.Duration {
+	return max(r.Window, r.DownstreamKeyTTL, r.LongestStepKeyTTL, rec.Window).Truncate(time.Millisecond)
+}
+
 // recordExpiresAt returns when a record that is written now may be deleted, or zero for never.
 // It rounds up to a whole second, as DynamoDB's TTL needs.
 func (m *stateMachine) recordExpiresAt(rec *store.Record) time.Time {
@@ -19,9 +30,7 @@ func (m *stateMachine) recordExpiresAt(rec *store.Record) time.Time {
 	if rec.Downstream.VoidGeneration > 0 {
 		return time.Time{}
 	}
-	// An operator's or reconciler's engine may keep records for a shorter time than the consumer needs.
-	window := max(m.Window, rec.Window)
-	t := m.laterNow.Add(window).Add(m.MaxClockSkew)
+	t := m.laterNow.Add(m.Retention(rec)).Add(m.MaxClockSkew)
 	if whole := t.Truncate(time.Second); whole.Before(t) {
 		return whole.Add(time.Second)
 	}
