@@ -5,11 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/triage"
@@ -176,4 +178,27 @@ func TestUSR17_ExhaustedMessageIsReplayedFromItsRecord(t *testing.T) {
 				}
 			}
 		})
+}
+
+func TestDoBacksOffAfterARepeatedCrash(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), dedupe.Config{})
+		for range 2 { // Nobody renews these claims.
+			dedupetest.WantClaimOutcome(t, dedupetest.ClaimDefaultKey(t, client, `{}`), outcome.Claimed)
+			time.Sleep(10 * time.Minute)
+		}
+		do := func() (dedupe.Reply[string], error) {
+			return dedupe.Do(t.Context(), client, key, []byte(`{}`), dedupe.AtLeastOnce(),
+				func(context.Context, *dedupe.Operation) (string, error) { return "done", nil })
+		}
+		reply, err := do()
+		if !errors.Is(err, dedupe.ErrNotAllowed) || reply.Action != dedupe.ActionRetry ||
+			reply.RetryAfter < time.Minute || reply.RetryAfter > 2*time.Minute {
+			t.Errorf("got %+v and %v, want a retry after the second attempt's backoff", reply, err)
+		}
+		if reply, err = do(); err != nil || reply.Value != "done" {
+			t.Errorf("the next call: got %+v and %v, want it to run", reply, err)
+		}
+	})
 }

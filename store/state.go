@@ -70,6 +70,7 @@ const (
 	ReasonStepsNotVouchedFor ReasonCode = "steps_not_vouched_for" // retryable: the new handler may lack its steps
 	ReasonKeyNotReliedOn     ReasonCode = "key_not_relied_on"     // unknown: the new recovery ignores downstream keys
 	ReasonKeyExpired         ReasonCode = "key_expired"           // unknown: the provider may have forgotten the key
+	ReasonCrashed            ReasonCode = "crashed"               // retryable or in progress: follows a crash
 )
 
 // RecoveryMode says what may run again after a worker has died. The application's dedupe.Recovery decides it:

@@ -106,7 +106,7 @@ func (pr *protectedRequest) problemForDeniedClaim(ctx context.Context, claim eng
 	case errors.Is(err, dedupe.ErrExhausted):
 		return retryableProblem(http.StatusServiceUnavailable, "attempts_exhausted", "Too many attempts have failed.",
 			wait)
-	case errors.Is(err, dedupe.ErrNotAllowed): // Another version of the server has started its steps.
+	case errors.Is(err, dedupe.ErrNotAllowed): // It keeps crashing, or another version has started its steps.
 		return outcomePendingProblem(wait)
 	case errors.Is(err, dedupe.ErrOperationNameShared):
 		pr.logError(ctx, "a request was rejected", "err", err)

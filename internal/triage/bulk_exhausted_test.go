@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
@@ -85,6 +86,16 @@ func TestTerminatingTogetherLeavesUnresolvedOperations(t *testing.T) {
 			b.exhaustJobs("x")
 			worker := must(dedupe.NewClient(fastStore{b.store}, dedupe.Config{}))
 			_, _ = dedupe.Do(b.t.Context(), worker, key, []byte(`{}`), dedupe.AtLeastOnce(), fails)
+		}, "it is running again"},
+		"redriven, and backing off after two crashes": {func(b backlog) {
+			b.exhaustJobs("x")
+			policy := engine.RecoveryPolicyOf(dedupe.AtLeastOnce())
+			client := must(dedupe.NewClient(b.store, dedupe.Config{}))
+			worker := must(engine.FromClient(client).WithRecovery(policy))
+			for range 3 {
+				must(worker.Claim(b.t.Context(), must(worker.NewClaimRequest(key, []byte(`{}`)))))
+				time.Sleep(2 * time.Minute)
+			}
 		}, "it is running again"},
 		"running": {func(b backlog) {
 			b.exhaustJobs("x")

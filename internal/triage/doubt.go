@@ -154,5 +154,6 @@ func awaitsNextAttempt(rec store.Record, r rules.Rules, now time.Time) bool {
 	hasRun := rec.Retry.Attempt > 0 && !rec.Retry.FirstAttemptAt.IsZero()
 	// A release dates Attention.At by the worker's earlier clock, and HeartbeatAt by its later one.
 	released := hasRun && !rec.Attention.At.After(rec.Lease.HeartbeatAt) && !rules.IsLongOutage(&rec, now)
-	return released && now.Sub(rec.Attention.At) <= r.AttentionAfter
+	crashed := rec.ReasonCode == store.ReasonCrashed // The next claim has released it, long after the last heartbeat.
+	return (released || crashed) && now.Sub(rec.Attention.At) <= r.AttentionAfter
 }

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"os"
 	"reflect"
@@ -182,7 +183,7 @@ func (h *harness) complete(cfg consumer.Config, broker, records link) consumer.C
 		cfg.Tenant = consumer.TenantField("/Kind")
 	}
 	if h.kafka {
-		cfg.Source = h.topic.source()
+		cfg.Source = h.topic.source(broker)
 	} else {
 		cfg.Source = must(sqs.New(awssqs.NewFromConfig(awsConfig(broker)), h.url, sqs.Config{}))
 	}
@@ -331,6 +332,7 @@ func (h *harness) invokeUntilEmpty(cfg consumer.Config, limit time.Duration) {
 
 // A topic is a Kafka broker that responds at once. A job's group is its record's key.
 type topic struct {
+	network  *kfake.VirtualNetwork
 	cluster  *kfake.Cluster
 	producer *kgo.Client
 	config   kafka.Config
@@ -340,16 +342,31 @@ func newTopic(s harnessConfig) *topic {
 	network := &kfake.VirtualNetwork{}
 	cluster := must(kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092), kfake.ListenFn(network.Listen),
 		kfake.SeedTopics(int32(cmp.Or(s.partitions, 1)), "work"), kfake.SeedTopics(1, "dead", "retry")))
-	options := []kgo.Opt{kgo.Dialer(network.DialContext), kgo.DisableClientMetrics()}
-	producing := append([]kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.ProducerLinger(0)}, options...)
-	config := kafka.Config{Brokers: cluster.ListenAddrs(), Group: "g", DeadLetter: "dead", Options: options}
+	producer := must(kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.ProducerLinger(0),
+		kgo.Dialer(network.DialContext), kgo.DisableClientMetrics()))
+	config := kafka.Config{Brokers: cluster.ListenAddrs(), Group: "g", DeadLetter: "dead"}
 	if s.retryTopic {
 		config.Retry = "retry"
 	}
-	return &topic{cluster, must(kgo.NewClient(producing...)), config}
+	return &topic{network, cluster, producer, config}
 }
 
-func (t *topic) source() queue.Source { return kafka.Topic("work", t.config) }
+// source loses its connections when broker is cut.
+func (t *topic) source(broker link) queue.Source {
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		if broker.up.Err() != nil {
+			return nil, workertest.ErrInjected
+		}
+		conn, err := t.network.DialContext(ctx, network, address)
+		if err == nil {
+			context.AfterFunc(broker.up, func() { _ = conn.Close() })
+		}
+		return conn, err
+	}
+	config := t.config
+	config.Options = []kgo.Opt{kgo.Dialer(dial), kgo.DisableClientMetrics()}
+	return kafka.Topic("work", config)
+}
 
 func (t *topic) produce(ctx context.Context, jobs []job) {
 	records := make([]*kgo.Record, len(jobs))

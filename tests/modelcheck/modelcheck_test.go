@@ -69,6 +69,25 @@ func TestVoidAfterVoidHolds(t *testing.T) {
 	}))
 }
 
+// In the other searches, a second crash uses up the attempts. Here it is followed by a backoff, during which both
+// owners may still report.
+func TestBackoffAfterRepeatedCrashHolds(t *testing.T) {
+	t.Parallel()
+	for _, r := range table() {
+		if r.breaks != 0 || r.mode == store.NoRerun {
+			continue
+		}
+		w := r.scenario(modelcheck.Scenario{
+			Workers: 2, Deliveries: 2, Attempts: 3, Crashes: 2, Reconcilers: 1, Reconciliations: 1,
+		})
+		w.OneStep = true
+		if !basetest.Race && !testing.Short() {
+			w.LostCalls = 1
+		}
+		t.Logf("%s: %d states", r.name, r.check(t, w))
+	}
+}
+
 // The other searches allow one decision. Here an operator can terminate an operation, and then retry or resolve it.
 func TestEndsHoldAcrossTwoDecisions(t *testing.T) {
 	basetest.SkipIfShort(t)

@@ -27,6 +27,7 @@ type abstractRecord struct {
 	voiding           bool        // held by a reconciler that makes the provider reject the earlier keys
 	doubt             store.Doubt // whether an earlier attempt may have had an unrecorded effect
 	endedInDoubt      bool        // a terminated job that may have had an effect
+	followsCrash      bool        // another crash would be followed by a backoff
 	attentionReason   store.AttentionReason
 	attempt           uint8
 	generation        uint8 // rises when a reconciler sets out to make the provider reject the earlier keys
@@ -70,6 +71,9 @@ func (r abstractRecord) toStoreRecord(owner string) store.Record {
 	if r.endedInDoubt {
 		rec.ReasonCode = store.ReasonJobMayHaveEffect
 	}
+	if r.followsCrash {
+		rec.ReasonCode = store.ReasonCrashed
+	}
 	if r.state == store.StateCompleted && !r.unknownResult {
 		rec.Result = &store.Result{Status: 200}
 	}
@@ -105,6 +109,7 @@ func abstractRecordOf(rec store.Record) abstractRecord {
 		attentionReason: rec.Attention.Reasons, attention: relativeTimeOf(rec.Attention.At),
 		attempt:       uint8(rec.Retry.Attempt),             //nolint:gosec // The search bounds it.
 		generation:    uint8(rec.Downstream.VoidGeneration), //nolint:gosec // The same.
+		followsCrash:  rec.ReasonCode == store.ReasonCrashed,
 		abstractSteps: abstractStepsOf(&rec),
 		lockedUntil:   relativeTimeOf(rec.Lease.LockedUntil), ownerWrote: relativeTimeOf(rec.Lease.HeartbeatAt),
 		firstAttempt: relativeTimeOf(rec.Retry.FirstAttemptAt), expires: relativeTimeOf(rec.ExpiresAt),

@@ -228,7 +228,7 @@ func (m *model) hasLiveRecord(s *worldState) bool {
 }
 
 // storeCallOutcome returns the outcome of a call that landed. A claim may write without winning: it can mark an
-// interrupted attempt as unknown (Pending), or find the attempts used up.
+// interrupted attempt as unknown (Pending), back off after a repeated crash, or find the attempts used up.
 func (m *model) storeCallOutcome(s *worldState, v eventKind) outcome.Outcome {
 	state := m.recordOf(s).state
 	switch {
@@ -238,6 +238,8 @@ func (m *model) storeCallOutcome(s *worldState, v eventKind) outcome.Outcome {
 		return outcome.Claimed
 	case state == store.StateUnknown:
 		return outcome.Pending
+	case m.recordOf(s).followsCrash:
+		return outcome.NotAllowed
 	}
 	return outcome.Exhausted
 }

@@ -35,6 +35,8 @@ type ClaimResult struct {
 	RetryAfter time.Duration
 	// Replayed says that the record already held this final outcome: a result, a failure, or exhausted attempts.
 	Replayed bool
+	// FoundCrash says that this claim has found the lease of the last attempt expired.
+	FoundCrash bool
 
 	// roleDiffers says that another kind of caller (role) made the record: a worker, an HTTP route or a producer. They
 	// must not share one, or a worker would skip a request that a route has only queued.
@@ -94,6 +96,7 @@ func (eng *Engine) Claim(ctx context.Context, req ClaimRequest) (c ClaimResult, 
 	}
 	c.Outcome = w.Outcome
 	c.RetryAfter = w.RetryAfter
+	c.FoundCrash = w.Incident&outcome.IncidentLeaseExpired != 0
 	c.Replayed = w.Outcome == outcome.Replay || w.Outcome == outcome.Failed ||
 		w.Outcome == outcome.Exhausted && !w.Write
 	switch {
@@ -109,7 +112,8 @@ func (eng *Engine) Claim(ctx context.Context, req ClaimRequest) (c ClaimResult, 
 		c.roleDiffers = w.Next.Role != req.role
 		w.Next = redactForKeyReuse(w.Next)
 	// Another version of the handler has begun provider calls that this one might repeat, as in a rolling deploy.
-	case w.Outcome == outcome.NotAllowed:
+	// The backoff after a repeated crash was logged with the expired lease.
+	case w.Outcome == outcome.NotAllowed && w.Next.ReasonCode != store.ReasonCrashed:
 		eng.loggerForKey(req.Key).WarnContext(ctx, "this worker leaves an operation to another version", "why",
 			w.RejectReason)
 	case w.Outcome == outcome.Pending && w.Next.Lease.Owner == claim.Owner:

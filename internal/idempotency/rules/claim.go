@@ -118,7 +118,28 @@ func (m *stateMachine) rerunIfSafe(next *store.Record, e Claim, last codedReason
 	if why := checkHandlerCompatible(next, e); why.code != "" {
 		return m.deferToOtherWorkerVersion(next, why)
 	}
-	return m.decideWrite(m.startNextAttempt(next, e), outcome.Claimed)
+	foundCrash := m.leaseExpired()
+	hasEarlierCrash := m.rec.ReasonCode == store.ReasonCrashed
+	if foundCrash && hasEarlierCrash {
+		return m.backOffAfterRepeatedCrash(next)
+	}
+	next = m.startNextAttempt(next, e)
+	if foundCrash || hasEarlierCrash { // If this attempt crashes too, the next claim must know that it is a repeat.
+		next.ReasonCode = store.ReasonCrashed
+	}
+	return m.decideWrite(next, outcome.Claimed)
+}
+
+// backOffAfterRepeatedCrash ends an attempt that has crashed like the one before it. It rejects the claim, so that the
+// caller waits for its usual backoff, as after any failed attempt.
+//
+// One job may be killing its process, and each death costs every job in that process an attempt. Their leases end
+// together, so without the backoff's jitter they would start together again, until all had used up their attempts.
+// A single crash is usually a lost machine or a forced stop, and is taken over at once.
+func (m *stateMachine) backOffAfterRepeatedCrash(next *store.Record) Decision {
+	d := m.decideWrite(m.toRetryable(next, reasonLeaseExpired, 0), outcome.NotAllowed)
+	d.RejectReason = "two attempts in a row have crashed, so the next one follows after a backoff"
+	return d.withReasonCode(store.ReasonCrashed)
 }
 
 // markInDoubtAfterCrash records that a dead owner's attempt is in doubt, in a record that may run again.

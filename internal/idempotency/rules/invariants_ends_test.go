@@ -78,7 +78,9 @@ func checkFailed(rec store.Record, ev rules.Event, next store.Record, must func(
 
 // checkFacts checks that ReasonCode, Doubt, Imported and the other named facts fit the state.
 func checkFacts(rec store.Record, ev rules.Event, next store.Record, must func(bool, string)) {
-	must(next.ReasonCode == "" || stateOfCode[next.ReasonCode] == next.State, "the reason code does not fit the state")
+	runsAfterCrash := next.ReasonCode == store.ReasonCrashed && next.State == store.StateInProgress
+	must(next.ReasonCode == "" || stateOfCode[next.ReasonCode] == next.State || runsAfterCrash,
+		"the reason code does not fit the state")
 
 	_, resolves := ev.(rules.Resolve)
 	resolved := resolves || isAction(ev, rules.ActionAllowRetry) || rec.Doubt == store.DoubtResolvedForRetry
@@ -109,6 +111,7 @@ var stateOfCode = map[store.ReasonCode]store.State{
 	store.ReasonJobOverSteps:       store.StateRetryable,
 	store.ReasonStepsNotVouchedFor: store.StateRetryable,
 	store.ReasonKeyNotReliedOn:     store.StateUnknown,
+	store.ReasonCrashed:            store.StateRetryable,
 	store.ReasonKeyExpired:         store.StateUnknown,
 }
 

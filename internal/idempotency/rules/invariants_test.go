@@ -263,7 +263,7 @@ func naiveRerun(
 		return outcome.Pending, store.StateUnknown
 	case rec.Retry.Attempt >= limits.MaxAttempts, started && mayLackSteps && rec.Retry.Attempt+1 == limits.MaxAttempts:
 		return outcome.Exhausted, store.StateRetryable
-	case started && mayLackSteps:
+	case started && mayLackSteps, rec.State == store.StateInProgress && rec.ReasonCode == store.ReasonCrashed:
 		return outcome.NotAllowed, store.StateRetryable
 	}
 	return outcome.Claimed, store.StateInProgress

@@ -40,6 +40,7 @@ func stepTopics() []stepTopic {
 		{"Who may resolve", reconcileGroupCases()},
 		{"Age", ageCases()},
 		{"Provider outages", outageCases()},
+		{"Repeated crashes", crashCases()},
 		{"Giving up", giveUpCases()},
 		{"What a terminal record keeps", storyCases()},
 		{"Imports", importCases()},

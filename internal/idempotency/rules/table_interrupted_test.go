@@ -8,7 +8,7 @@ func interruptedCells() []row {
 			cells: []cell{
 				{
 					"claim; claim older",
-					"claimed → in_progress: mode no_rerun, owner new, fence, attempt 2, lease +1m, " +
+					"claimed → in_progress: mode no_rerun, owner new, fence, attempt 2, code crashed, lease +1m, " +
 						"heartbeat now [lease_expired]",
 				},
 				{"start_step", "applied → in_progress: steps ship, lease +1m, heartbeat now"},
@@ -25,8 +25,8 @@ func interruptedCells() []row {
 			cells: []cell{
 				{
 					"claim; claim older",
-					"claimed → in_progress: mode no_rerun, owner new, fence, attempt 2, steps cleared, lease +1m, " +
-						"heartbeat now [lease_expired]",
+					"claimed → in_progress: mode no_rerun, owner new, fence, attempt 2, steps cleared, code crashed, " +
+						"lease +1m, heartbeat now [lease_expired]",
 				},
 				{"start_step", "applied → in_progress: steps charge not_started + ship, lease +1m, heartbeat now"},
 				{

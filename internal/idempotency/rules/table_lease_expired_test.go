@@ -1,5 +1,31 @@
 package rules_test
 
+import "github.com/claimonce/claimonce/store"
+
+func crashCases() []stepCase {
+	afterCrash := func(r *store.Record) { r.ReasonCode = store.ReasonCrashed }
+	secondAttempt := with(leaseExpired(store.Rerun), attempt(2))
+	return []stepCase{
+		{
+			"A first crash is taken over at once, also after a failed attempt", secondAttempt, newClaim(nil),
+			"claimed → in_progress: attempt 3, code crashed, doubtful [lease_expired]",
+		},
+		{
+			"A second crash in a row waits for a backoff", with(secondAttempt, afterCrash),
+			newClaim(nil), "not_allowed → retryable: doubtful [lease_expired], may expire",
+		},
+		{
+			"The attempt after that backoff remembers the crash", with(retryable(), afterCrash), newClaim(nil),
+			"claimed → in_progress: attempt 2",
+		},
+		{
+			"The last crash uses up the attempts without a backoff",
+			with(secondAttempt, afterCrash, attempt(maxAttempts)), newClaim(nil),
+			"exhausted → retryable: attempt 0, no code, doubtful, attention exhausted [lease_expired]",
+		},
+	}
+}
+
 // leaseExpiredCells are the cells of records in mode Rerun whose lease is over.
 func leaseExpiredCells() []row {
 	return []row{
@@ -14,8 +40,8 @@ func leaseExpiredCells() []row {
 			cells: []cell{
 				{
 					"claim; claim older",
-					"claimed → in_progress: mode no_rerun, owner new, fence, attempt 2, lease +1m, heartbeat now, " +
-						"doubtful [lease_expired]",
+					"claimed → in_progress: mode no_rerun, owner new, fence, attempt 2, code crashed, lease +1m, " +
+						"heartbeat now, doubtful [lease_expired]",
 				},
 				{"operator completed", "applied → completed: result 201, expires +168h0m5s"},
 				{
@@ -37,7 +63,7 @@ func leaseExpiredCells() []row {
 				{
 					"claim; claim older",
 					"claimed → in_progress: mode no_rerun, not transactional, owner new, fence, attempt 2, " +
-						"lease +1m, heartbeat now [lease_expired]",
+						"code crashed, lease +1m, heartbeat now [lease_expired]",
 				},
 				{"release error", "applied → retryable: reason busy, heartbeat now, listed +24h1m, expires +168h0m5s"},
 				{

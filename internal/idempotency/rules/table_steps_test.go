@@ -165,12 +165,13 @@ func partialCases() []stepCase {
 		{
 			"A crash between steps needs no lookup, and the next attempt keeps the steps",
 			having(leaseExpired(store.RerunUnlessStarted), held, "pay declined no"), newClaim(nil),
-			"claimed → in_progress: attempt 2 [lease_expired]",
+			"claimed → in_progress: attempt 2, code crashed [lease_expired]",
 		},
 		{
 			"In mode rerun, a crash in a step puts that step in doubt",
 			having(leaseExpired(store.Rerun), held, "pay started"), newClaim(nil),
-			"claimed → in_progress: attempt 2, steps hold completed (h1) + pay in_doubt, doubtful [lease_expired]",
+			"claimed → in_progress: attempt 2, steps hold completed (h1) + pay in_doubt, code crashed, " +
+				"doubtful [lease_expired]",
 		},
 		{
 			"Permanent after a completed step lists the operation", marked(held, "pay started"),

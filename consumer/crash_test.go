@@ -1,0 +1,75 @@
+package consumer_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// settlementSpy passes on each settlement.
+type settlementSpy struct {
+	queue.Source
+
+	settled chan queue.Settlement
+}
+
+func (s settlementSpy) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
+	s.settled <- d
+	return s.Source.Settle(ctx, m, d)
+}
+
+func TestRepeatedCrashIsNackedWithTheBackoffOfItsAttempt(t *testing.T) {
+	t.Parallel()
+	for name, lookup := range map[string]bool{"rerun": false, "lookup": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inBubble(t, func(t *testing.T, h *harness) {
+				if lookup {
+					h.UseLookup(workertest.FixedLookup(false, nil))
+				}
+				h.Config.Backoff = 20 * time.Minute // The second attempt's is 20 to 40 minutes.
+				h.Config.MaxBackoff = time.Hour
+				h.Handle = workertest.SingleStepHandler(workertest.SlowHandler(time.Second))
+				h.Queue.Send(message("k", `{"amount":1}`))
+				h.Store.Put(h.crashedTwice("k"))
+
+				duplicate := message("k", `{"amount":1}`)
+				duplicate.ID = "duplicate"
+				h.Queue.Send(duplicate)
+				spy := settlementSpy{h.Queue, make(chan queue.Settlement, 1)}
+				c, err := workertest.NewConsumer(operation, spy, h.Store, consumer.JSON(h.CountAndHandle), h.Config)
+				if err != nil {
+					t.Fatal(err)
+				}
+				w := workertest.StartWorker(t, c)
+				got := <-spy.settled
+				w.Stop()
+				h.WantRuns("k", 1)
+				if got.Disposition != queue.Nacked || got.Delay < 20*time.Minute || got.Delay > time.Hour {
+					t.Errorf("got %+v, want a nack of 20 minutes to an hour", got)
+				}
+				if !got.Backoff {
+					t.Error("got a delay that a restart may forget, want a backoff")
+				}
+			})
+		})
+	}
+}
+
+// crashedTwice runs the queue's message. It returns the record as if that run had been the second in a row to die in
+// its step.
+func (h *harness) crashedTwice(id string) store.Record {
+	w := h.StartWorker()
+	elapse(time.Second / 2)
+	rec := h.Store.PeekRecord(keyOf(id))
+	elapse(2 * time.Minute)
+	w.Stop()
+	rec.Retry.Attempt = 2
+	rec.ReasonCode = store.ReasonCrashed
+	return rec
+}
