@@ -2,10 +2,9 @@ package consumer_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
-	"testing/fstest"
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/memqueue"
@@ -128,27 +127,24 @@ func ExampleKeyFunc() {
 	// acked
 }
 
-// Each sending stores the payload under a new name, so the payloads are compared, not the bodies.
+// Each sending stores the payload under a new name, so the payloads' checksums are compared, not the bodies.
+// The handler would load the payload.
 func ExampleAdvanced_fingerprintInput() {
-	payloads := fstest.MapFS{ // These stand for objects in S3.
-		"first":  {Data: []byte(`{"refund": "12.00"}`)},
-		"second": {Data: []byte(`{"refund": "12.00"}`)},
-		"third":  {Data: []byte(`{"refund": "99.00"}`)},
-	}
-	load := func(_ context.Context, pointer []byte) ([]byte, error) { return payloads.ReadFile(string(pointer)) }
-
 	cfg := printingConfig()
 	cfg.Handler = consumer.Raw(func(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
 		return dedupe.Result{}, nil
 	})
-	cfg.FingerprintInput = func(ctx context.Context, m *queue.Message) (any, error) {
-		payload, err := load(ctx, m.Body)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // Use your store's error for a deleted payload.
-			return nil, dedupe.RetryAfter(err, 0)
+	cfg.FingerprintInput = func(_ context.Context, m *queue.Message) (any, error) {
+		var pointer struct{ Object, SHA256 string }
+		if err := json.Unmarshal(m.Body, &pointer); err != nil || pointer.SHA256 == "" {
+			return nil, errors.New("the body has no checksum") // A plain error dead-letters the message.
 		}
-		return payload, err // A plain error dead-letters the message.
+		return pointer.SHA256, nil
 	}
-	deliver(cfg, withKey("order-17", "first"), withKey("order-17", "second"), withKey("order-17", "third"))
+	deliver(cfg,
+		withKey("order-17", `{"object": "first", "sha256": "9f86d081"}`),
+		withKey("order-17", `{"object": "second", "sha256": "9f86d081"}`),
+		withKey("order-17", `{"object": "third", "sha256": "60303ae2"}`))
 	// Output:
 	// acked
 	// acked as a duplicate
