@@ -40,8 +40,8 @@ func (a *app) newRedriveCmd() *cobra.Command {
 		Use: "redrive [KEY...]", Short: "Move dead letters back to their queue or topic",
 		Long: `redrive checks each dead letter against its record and shows what would happen in a redrive.
 With --apply or --yes it redrives those that can succeed, with their original attributes and
-time. A dead letter is marked with ! if it can take effect twice: an earlier attempt may have had an
-effect, or its record is gone. Check that first, because such a dead letter is redriven too.
+time. A dead letter is marked with ! if it can take effect twice: its recovery would repeat an attempt
+that may have had an effect, or its record is gone. Check that first, because it is redriven too.
 
 If the queue carries several operations, repeat --operation for each whose dead letters you want.
 

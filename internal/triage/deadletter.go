@@ -58,8 +58,8 @@ type DeadLetter struct {
 	NoEffect bool
 
 	// CanPayAgain means that the record does not rule out a second effect if the dead letter goes back.
-	// That is so unless the operation is completed, is not in doubt, or has not run since an operator or a reconciler
-	// allowed a retry.
+	// That is so unless the operation is completed, is not in doubt, has a recovery that prevents the repeat, or has
+	// not run since an operator or a reconciler allowed a retry.
 	CanPayAgain bool
 	// The record is corrupt or of a newer schema. The dead letter stays, and Record holds only the key.
 	RecordUnreadable bool
@@ -180,7 +180,7 @@ func (l DeadLetter) predictRedriveOutcome(
 		return RedriveRuns, "no worker wrote this dead letter, and its record was not found; " +
 			"the worker finds the record if there is one, and otherwise runs it"
 	}
-	return redriveOutcomeOf(l.Message.DeadLetterReason, l.Record, l.CanPayAgain)
+	return redriveOutcomeOf(l.Message.DeadLetterReason, l.Record, l.CanPayAgain, now)
 }
 
 func explainAwaitedLookup(rec store.Record) string {
@@ -211,7 +211,7 @@ func isInvalidMessageReason(reason string) bool {
 }
 
 // redriveOutcomeOf trusts the record over the reason, because somebody may have resolved the record since.
-func redriveOutcomeOf(reason string, rec store.Record, risky bool) (PredictedRedriveOutcome, string) {
+func redriveOutcomeOf(reason string, rec store.Record, risky bool, now time.Time) (PredictedRedriveOutcome, string) {
 	switch {
 	case rec.State == store.StateUnknown:
 		return RedriveBlocked, "nobody knows whether " + describeEffectInDoubt(rec) + " took effect: " +
@@ -237,6 +237,11 @@ func redriveOutcomeOf(reason string, rec store.Record, risky bool) (PredictedRed
 		return RedriveRuns, "it runs again: it has no record, so it never ran or its record has expired"
 	case risky:
 		return RedriveRuns, "it runs again, but an earlier attempt may have taken effect"
+	case rules.PreventsRepeat(&rec) && now.After(rec.Downstream.KeyExpiresAt): // No worker would run it.
+		return RedriveBlocked, "an earlier attempt may have taken effect, and the provider may have forgotten " +
+			"its key: " + dlqmeta.RedriveAdvice(deadletter.OutcomePending)
+	case rules.PreventsRepeat(&rec):
+		return RedriveRuns, "it runs again with the same key, so the provider recognizes an earlier attempt"
 	}
 	return RedriveRuns, "it runs again"
 }

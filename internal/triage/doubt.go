@@ -63,6 +63,9 @@ func redriveCanPayAgain(rec store.Record, now time.Time) bool {
 	if rec.State == store.StateCompleted {
 		return !rec.ExpiresAt.IsZero() && rec.ExpiresAt.Before(now.Add(maxQueueWait))
 	}
+	if rules.PreventsRepeat(&rec) {
+		return false
+	}
 	return rec.State != store.StateRetryable || NeedsProviderCheck(rec)
 }
 

@@ -40,6 +40,16 @@ func reliesOnDownstreamKey(rec *store.Record) bool {
 	return rec.MayHaveUnrecordedEffect() && !rec.Downstream.KeyExpiresAt.IsZero()
 }
 
+// PreventsRepeat reports whether no claim can repeat what an unfinished operation may have done. Either the claim makes
+// the outcome unknown, or it sends the same key, and only while the provider remembers that key.
+func PreventsRepeat(rec *store.Record) bool {
+	if rec.State == store.StateInProgress {
+		// Only Rerun repeats an interrupted step, and only AtLeastOnce does so without relying on its key.
+		return rec.Recovery.Mode != store.Rerun || !rec.Downstream.KeyExpiresAt.IsZero()
+	}
+	return rec.State == store.StateRetryable && reliesOnDownstreamKey(rec)
+}
+
 // checkProviderWillDedupe says why the provider might not recognize this claim's request as a repeat: it may have
 // forgotten the key, or the new worker's recovery no longer promises that it honors keys. It returns the zero reason if
 // the key protects the request, or if the request needs no protection.

@@ -1,0 +1,66 @@
+package triage_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestRedriveWarnsOnlyWhereARepeatCanPayTwice(t *testing.T) {
+	t.Parallel()
+	sameKey := dedupe.SameKey(24 * time.Hour)
+	for name, c := range map[string]struct {
+		recovery dedupe.Recovery
+		crashes  bool // Otherwise the step times out.
+		age      time.Duration
+		want     triage.PredictedRedriveOutcome
+		warns    bool
+		says     string
+	}{
+		"timeout, AtLeastOnce": {dedupe.AtLeastOnce(), false, time.Hour, triage.RedriveRuns, true, "may have taken"},
+		"timeout, SameKey":     {sameKey, false, time.Hour, triage.RedriveRuns, false, "with the same key"},
+		"timeout, key expired": {sameKey, false, 25 * time.Hour, triage.RedriveBlocked, false, "ask the provider"},
+		"crash, AtLeastOnce":   {dedupe.AtLeastOnce(), true, time.Hour, triage.RedriveDuplicate, true, "no outcome"},
+		"crash, SameKey":       {sameKey, true, time.Hour, triage.RedriveDuplicate, false, "no outcome"},
+		"crash, AtMostOnce":    {dedupe.AtMostOnce(), true, time.Hour, triage.RedriveDuplicate, false, "no outcome"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				p := newPayout(t, "payouts")
+				policy := engine.RecoveryPolicyOf(c.recovery)
+				worker := must(dedupetest.EngineOf(p.client.Dedupe).WithRecovery(policy))
+				request := must(worker.NewClaimRequest(p.key, []byte(`{}`)))
+				request.IsCall = true
+				op := must(worker.Claim(t.Context(), request)).Operation
+				if !c.crashes {
+					op.Run(t.Context(), func(ctx context.Context, op *engine.Operation) (store.Result, error) {
+						timeOut := func(context.Context, string) (string, error) { return "", context.DeadlineExceeded }
+						_, err := op.Step(ctx, p.key.Operation, timeOut)
+						return store.Result{}, err
+					})
+				}
+				time.Sleep(c.age)
+				identity := dlqmeta.IdentityOf(p.key, "").String()
+				m := &queue.Message{DeadLetterReason: deadletter.Exhausted, Identity: identity}
+				got := must(p.client.PreviewRedrive(t.Context(), triage.DeadLetterFilter{}, m))
+				explains := strings.Contains(got.Explanation, c.says)
+				if got.Outcome != c.want || got.NeedsWarning() != c.warns || !explains {
+					t.Errorf("got the outcome %d, a warning: %t, and %q; want %d, %t and %q",
+						got.Outcome, got.NeedsWarning(), got.Explanation, c.want, c.warns, c.says)
+				}
+			})
+		})
+	}
+}
