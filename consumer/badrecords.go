@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer/internal/worker"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
 	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
@@ -64,14 +63,14 @@ func (j *deliveryJob) nackUnusableRecord(err error) queue.Settlement {
 	if errors.Is(err, payloadhash.ErrUnknownScheme) && deliveries >= maxUnknownSchemeDeliveries {
 		return j.deadLetterInvalid(deadletter.UnknownFingerprintScheme, err)
 	}
-	delay := retrypolicy.JitteredAtLeast(lease)
-	if j.c.badRecords.markUnusable(j.Event.Key, time.Now().Add(delay+unusableRecordTTL)) {
-		j.route.log.WarnContext(j.Context(), "a record cannot be used, so its message keeps coming back; "+
+	settlement := j.RetryLater(retrypolicy.JitteredAtLeast(lease))
+	if j.c.badRecords.markUnusable(j.Event.Key, time.Now().Add(settlement.Delay+unusableRecordTTL)) {
+		j.route.log.WarnContext(j.Context(), "a record cannot be used, so its message cannot run; "+
 			"repair the record, finish the upgrade, or list the old fingerprint settings in Fingerprint.Previous",
 			"message_id", j.Message.ID, j.KeyAttr(), "err", err)
 	}
 	j.Event.Err = err
-	return worker.Nack(delay)
+	return settlement
 }
 
 func (t *badRecordTracker) markUnusable(key dedupe.Key, until time.Time) (first bool) {

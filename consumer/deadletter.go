@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"github.com/claimonce/claimonce/consumer/internal/worker"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
@@ -105,6 +106,11 @@ func (j *deliveryJob) deadLetterRecordIdentity() string {
 		id.MessageIDs = dlqmeta.ParseIdentity(j.Message.Identity).AppendMessageID(j.Message.ID)
 	}
 	return id.String()
+}
+
+// deadLetterIdentityOf is for a message that the source dead-letters itself: see [queue.Capabilities].InheritIdentity.
+func (c *Consumer) deadLetterIdentityOf(m *queue.Message) string {
+	return c.newJob(&worker.Delivery{Message: m}).deadLetterRecordIdentity()
 }
 
 // restoreOriginalMessageID gives a redriven message its first key back, if the key is the broker's message id. A

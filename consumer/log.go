@@ -101,9 +101,7 @@ func (j *deliveryJob) logFailedAttempt(attempt int, r *engine.RunResult, settlem
 	j.errorText = j.route.engine.LoggableError(r.HandlerErr)
 	level, text := slog.LevelWarn, "handler failed"
 	args := []any{"err", j.errorText, "attempt", attempt, "next", describeNextAction(r, settlement)}
-	if settlement.Disposition == queue.Nacked {
-		args = append(args, "in", settlement.Delay.Round(100*time.Millisecond))
-	}
+	args = append(args, retryAttr(settlement))
 	if r.RetryAfter > 0 {
 		args = append(args, "retry_after", r.RetryAfter)
 	}
@@ -113,6 +111,14 @@ func (j *deliveryJob) logFailedAttempt(attempt int, r *engine.RunResult, settlem
 		args = append(args, "panic", safecall.PanicText(p.Value), "stack", string(p.Stack))
 	}
 	j.route.log.Log(j.Context(), level, text, args...)
+}
+
+// retryAttr says when a message returns. If it does not, the attribute is empty, and slog leaves it out.
+func retryAttr(settlement queue.Settlement) slog.Attr {
+	if settlement.Disposition != queue.Nacked {
+		return slog.Attr{}
+	}
+	return slog.Duration("in", settlement.Delay.Round(100*time.Millisecond))
 }
 
 // describeNextAction says what happens to a message after a failed attempt.

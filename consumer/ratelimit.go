@@ -45,7 +45,7 @@ func (j *deliveryJob) applyRateLimit() (d queue.Settlement, ok bool) {
 	if reserved {
 		return worker.Postpone(wait), false
 	}
-	return worker.Nack(retrypolicy.RateLimitedDelay(wait, j.Message.ReceiveCount)), false
+	return j.RetryLater(retrypolicy.RateLimitedDelay(wait, j.Message.ReceiveCount)), false
 }
 
 // chargeTenantLimiter counts a claim that created a record against the limit, unless Reserve has counted it.

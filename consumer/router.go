@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer/internal/worker"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/keyescape"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
@@ -136,9 +135,9 @@ func (j *deliveryJob) delayUnroutableMessage() (settlement queue.Settlement, wai
 		return settlement, false
 	}
 	j.Event.Err = j.invalid
-	j.c.log.WarnContext(j.Context(), "a message waits for a worker that knows its type; it is dead-lettered when it "+
-		"is 30 minutes old", "err", j.invalid.Err, "message_id", j.Message.ID, "in", delay.Round(time.Second))
-	settlement = worker.Nack(delay)
+	settlement = j.RetryLater(delay)
+	j.c.log.WarnContext(j.Context(), "a message waits for a worker that knows its type; it is dead-lettered once it "+
+		"is 30 minutes old", "err", j.invalid.Err, "message_id", j.Message.ID, retryAttr(settlement))
 	// On Kafka, a nack can move the message to a retry topic. KeepOrder prevents that in two cases. If the message has
 	// a group, later messages would overtake it although it has not failed. If its timestamp is in the future, only its
 	// receive count limits its wait, and a move would reset that count. Any other message should move, or many of them

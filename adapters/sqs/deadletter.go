@@ -35,21 +35,28 @@ func (s *Source) deadLetter(ctx context.Context, m *queue.Message, how queue.Set
 	if err := s.checkStillHeld(ctx, m, d); err != nil {
 		return err
 	}
+	if err := s.copyToDeadLetterQueue(ctx, d, how); err != nil {
+		return err
+	}
+	if err := s.ack(ctx, m, nil); err != nil {
+		return fmt.Errorf("%w: %w", queue.ErrOriginalNotDeleted, err)
+	}
+	return nil
+}
+
+func (s *Source) copyToDeadLetterQueue(ctx context.Context, d *delivery, how queue.Settlement) error {
 	f, err := s.cachedSettings(ctx)
 	if err != nil {
 		return err
 	}
 	if f.deadLetterURL == "" {
-		return s.wrapError(what, errNoDeadLetterQueue)
+		return s.wrapError("dead-letter a message of", errNoDeadLetterQueue)
 	}
 	content := deadLetterAttributeBuilder{
 		settlement: how, source: queueNameOf(s.url), sentAt: d.sentAt, original: d.original.values,
 	}
-	if err := s.sendDeadLetter(ctx, f, m.ID, d, content); err != nil {
+	if err := s.sendDeadLetter(ctx, f, d.message.ID, d, content); err != nil {
 		return s.wrapQueueError("send to the dead-letter queue", queueNameOf(f.deadLetterURL), err)
-	}
-	if err := s.ack(ctx, m, nil); err != nil {
-		return fmt.Errorf("%w: %w", queue.ErrOriginalNotDeleted, err)
 	}
 	return nil
 }

@@ -24,6 +24,7 @@ import (
 //   - The fields above visibilityLock don't change after the message is handed out.
 type delivery struct {
 	source             *Source
+	message            *queue.Message
 	handle             string
 	receivedAt         time.Time                  // start of the poll; the twelve-hour limit starts no earlier
 	body               string                     // as received, because a handler may change the message
@@ -214,6 +215,7 @@ func toQueueMessage(m *types.Message, d *delivery) *queue.Message {
 	v.DeadLetterReason = d.original.Reason
 	v.Identity = d.original.Identity // a dead letter's operation, tenant and key
 	d.sentAt = v.SentAt
+	d.message = v
 	return v
 }
 

@@ -106,18 +106,39 @@ func TestCheckWarnsWithoutDeadLetters(t *testing.T) {
 	})
 }
 
-func TestCheckWarnsOfFewReceives(t *testing.T) {
-	for receives, want := range map[int]bool{49: true, 50: false} {
-		inBubble(t, func(t *testing.T, h *harness) {
-			s := h.openAt(h.makeQueue("own", map[string]string{"RedrivePolicy": h.policy(h.dead, receives)}))
-			if err := s.Check(t.Context()); err != nil {
-				t.Error(err)
+func TestCheckReadsTheReceiveLimitAgainAfterAMinute(t *testing.T) {
+	inBubble(t, func(t *testing.T, h *harness) {
+		h.setReceiveLimit(3)
+		if got := h.open(adapter.Config{}).Describe().MaxReceives; got != 0 {
+			t.Errorf("got the limit %d before the first check, want none: no delivery may count as the last", got)
+		}
+		s := h.openChecked()
+		h.setReceiveLimit(10)
+		for _, want := range []int{3, 10} {
+			elapse(31 * time.Second)
+			if err := s.Check(t.Context()); err != nil || s.Describe().MaxReceives != want {
+				t.Errorf("got the limit %d and %v, want %d", s.Describe().MaxReceives, err, want)
 			}
-			if got := strings.Contains(h.log.String(), "max_receive_count="); got != want {
-				t.Errorf("%d receives: got log %q, want a warning: %v", receives, h.log.String(), want)
-			}
-		})
+		}
+	})
+}
+
+func (h *harness) setReceiveLimit(receives int) {
+	h.t.Helper()
+	if _, err := h.client.SetQueueAttributes(h.t.Context(), &sqs.SetQueueAttributesInput{
+		QueueUrl: &h.queue, Attributes: map[string]string{"RedrivePolicy": h.policy(h.dead, receives)},
+	}); err != nil {
+		h.t.Fatal(err)
 	}
+}
+
+func (h *harness) openChecked() *adapter.Source {
+	h.t.Helper()
+	s := h.open(adapter.Config{})
+	if err := s.Check(h.t.Context()); err != nil {
+		h.t.Fatal(err)
+	}
+	return s
 }
 
 func (h *harness) openAt(url string) *adapter.Source {

@@ -121,14 +121,7 @@ func TestDoctorFindsEachMistakeAndNoOther(t *testing.T) {
 	}{
 		"none":                 {},
 		"no dead-letter queue": {plant: func(w *ward) { w.receives = "" }, says: "has no dead-letter queue"},
-		"few receives": {
-			plant: func(w *ward) { w.receives = "5" }, says: "moves a message away after 5 receives",
-		},
-		"receives below attempts": {
-			plant: func(w *ward) {
-				w.receives = "100"
-			}, flags: "--max-attempts 100", says: "an operation has 100 attempts",
-		},
+		"few receives":         {plant: func(w *ward) { w.receives = "3" }},
 		"short retention": {
 			plant: func(w *ward) { w.queue["MessageRetentionPeriod"] = "3600" }, says: "an overnight outage",
 		},
@@ -336,24 +329,13 @@ func TestDoctorSeesWhatNeedsAttention(t *testing.T) {
 	})
 }
 
-// The suggested fix must pass the check.
-func TestDoctorAdvisesMoreReceivesThanAttempts(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		newWard(h).open()
-		out := h.does("doctor -o refund --queue refunds --max-attempts 200", exitFailed)
-		if !strings.Contains(out, "set maxReceiveCount to 250") {
-			t.Errorf("got %s, want more receives than attempts", out)
-		}
-	})
-}
-
 func TestDoctorPrintsAReadableReport(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		w := newWard(h)
 		w.receives, w.queue["VisibilityTimeout"] = "28", "3600"
 		w.open()
 		w.does("doctor -o refund --queue refunds", 0)
-		w.does("doctor -o refund --queue refunds --max-attempts 30 --window 3d", exitFailed)
+		w.does("doctor -o refund --queue refunds --window 3d", exitFailed)
 		w.golden("doctor")
 	})
 }

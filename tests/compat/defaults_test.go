@@ -94,11 +94,9 @@ func appliedDefaults(t *testing.T) (configs map[string]reflect.Value, specialCas
 		"dynamoaudit.Config": read(auditTable, "cfg"),
 	}
 	ofWorker := func(path string) int64 { return read(worker, path).Int() }
-	onKafka := int64(topic.Describe().PendingTimeout)
 	return configs, map[string][]int64{
-		"consumer.Config.MaxAttempts":      {ofWorker("routes.engine.cfg.MaxAttempts")},
-		"consumer.Config.DrainTimeout":     {ofWorker("routes.cfg.DrainTimeout"), ofWorker("batchDrainTimeout")},
-		"consumer.Advanced.PendingTimeout": {ofWorker("routes.cfg.PendingTimeout"), onKafka},
+		"consumer.Config.MaxAttempts":  {ofWorker("routes.engine.cfg.MaxAttempts")},
+		"consumer.Config.DrainTimeout": {ofWorker("routes.cfg.DrainTimeout"), ofWorker("batchDrainTimeout")},
 	}
 }
 

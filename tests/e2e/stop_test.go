@@ -5,9 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -104,13 +102,11 @@ func TestStopDoesNotWaitToExtendADeletedMessage(t *testing.T) {
 }
 
 // LIF-11: the worker stops mid-handler on a queue that allows one receive. Given time, the handler finishes. Otherwise
-// SQS dead-letters the message, as the worker warned at startup. Nothing counts as failed, and a redrive runs it.
+// the worker dead-letters the message and lists its record, and a redrive runs it.
 func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
 	for grace, runs := range map[time.Duration]int{10 * time.Second: 1, time.Second: 2} {
 		t.Run(grace.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
-				var log page
-				h.cloud.access.Logger = slog.New(slog.NewTextHandler(&log, nil))
 				h.cloud.maxReceives(1)
 				h.Config.DrainTimeout, h.Config.Dedupe.MaxAttempts = grace, 1
 				h.Handle = workertest.SlowHandler(3 * time.Second)
@@ -118,16 +114,12 @@ func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
 				w := h.StartWorker()
 				elapse(time.Second)
 				w.Stop()
-				if !strings.Contains(log.String(), "max_receive_count=1") {
-					t.Errorf("want a warning of the policy in %s", log.String())
-				}
 				w = h.StartWorker()
 				elapse(time.Minute)
 				if runs == 2 {
 					rec := h.cloud.wantState(keyOf("k"), store.StateRetryable)
-					if rec.Retry.Attempt != 0 || rec.Attention.Reasons != 0 || len(h.cloud.deadLetters()) != 1 {
-						t.Errorf("record %+v and %d dead letters, "+
-							"want no attempt counted and the queue's own dead letter",
+					if rec.Attention.Reasons != store.AttentionExhausted || len(h.cloud.deadLetters()) != 1 {
+						t.Errorf("got the record %+v and %d dead letters, want it exhausted, and one",
 							rec, len(h.cloud.deadLetters()))
 					}
 					h.cloud.redrive()

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/internal/sched"
-	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -108,6 +107,7 @@ func (w *Worker) settleAsyncLocked(d *Delivery, s settlementResult) {
 }
 
 // StopOrPauseNack returns the nack for a message that a stop or a pause has kept from running, or has interrupted.
+// On the last delivery, settle makes a dead letter of it.
 func (d *Delivery) StopOrPauseNack() queue.Settlement {
 	w := d.w
 	if !w.batchMode { // While the message has receives to spare, only a Retry-After delays it.
@@ -145,12 +145,7 @@ func (d *Delivery) batchOutageNack(retryAfter time.Duration) queue.Settlement {
 		const smallLimit = 5
 		receives.Limit = smallLimit
 	}
-	return Nack(max(retryAfter, receives.OutageDelay()))
-}
-
-// ReceiveBudget returns how many deliveries the message has had, and how many its queue allows.
-func (d *Delivery) ReceiveBudget() retrypolicy.ReceiveBudget {
-	return retrypolicy.ReceiveBudget{Used: d.Message.ReceiveCount, Limit: d.w.caps.MaxReceives}
+	return d.RetryLater(max(retryAfter, receives.OutageDelay()))
 }
 
 // A jobGoroutinePool is the set of goroutines that run jobs.
@@ -227,6 +222,7 @@ func (w *Worker) awaitDelivery(woken bool) *Delivery {
 // run runs the job and acts on its decision, even if the job panics or ends the goroutine.
 func (d *Delivery) run() {
 	safecall.Finally(func() {
+		d.confirmLastDelivery()
 		if lost := d.OwnershipLostErr(); lost != nil {
 			d.settlement.Disposition = queue.Abandoned
 			d.settlement.err = lost

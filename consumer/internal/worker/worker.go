@@ -31,8 +31,8 @@ import (
 //   - Of each lane (a FIFO group, or the duplicates of one key), only the first delivery runs. The next follows when
 //     the source has settled (acked, nacked or dead-lettered) it.
 //     Only on a queue such as SQS may a group go on before an ack, so that acks can be batched: see leaveLaneLocked.
-//   - Only a job acks or dead-letters a message. By itself the worker only nacks, or leaves the message for the broker
-//     to redeliver, so it never loses one.
+//   - Only a job acks a message, so the worker never loses one. By itself it nacks the message, leaves it for the
+//     broker to redeliver, or dead-letters it if the broker would.
 //   - While the gate is blocked, as in a pause or an outage of the store, no receive begins and no job starts.
 //   - Whatever may let a job start is followed by applyScheduleLocked, at once or by the monitor timer. Otherwise a
 //     slot would stay free although a delivery is ready.
@@ -51,6 +51,7 @@ type Worker struct {
 	// These synchronize themselves.
 	runCalled       atomic.Bool    // Run was called.
 	storeResponded  atomic.Bool    // at least once
+	maxReceives     atomic.Int64   // caps.MaxReceives, as confirmLastDelivery has last read it
 	capacityChanged chan struct{}  // holds a token if there may be more capacity than before
 	unsettled       sync.WaitGroup // counts the deliveries; the drain waits for them first
 	background      sync.WaitGroup // counts the goroutines outside the pool; the drain waits for them last
@@ -168,6 +169,7 @@ func (w *Worker) initRun(stop context.Context) {
 	if caps.VisibilityTimeout > 0 {
 		w.visibility = max(caps.VisibilityTimeout, minVisibility)
 	}
+	w.maxReceives.Store(int64(caps.MaxReceives))
 	w.shutdownSignals = newShutdownSignals(stop)
 	w.startedAt = time.Now()
 	w.storeTimeout = sharedTimeoutContext{parent: w.workCtx, limit: w.cfg.StoreTimeout}

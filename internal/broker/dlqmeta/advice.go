@@ -25,6 +25,11 @@ func Reasons() []string {
 	}
 }
 
+// LastDeliveryDetail is the detail of a message that would have been nacked, had its queue allowed another delivery.
+// Its record may not have been read, so the advice must be safe whatever has happened.
+const LastDeliveryDetail = "the queue's maxReceiveCount allows no further delivery; " +
+	"redrive the message, and never resend it under another key"
+
 // RedriveAdvice says what to do before a dead letter is redriven, and what happens then.
 // It does not know the record. If a step has completed, follow the advice in the dead letter itself.
 //

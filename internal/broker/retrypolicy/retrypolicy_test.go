@@ -17,9 +17,6 @@ func TestDelays(t *testing.T) {
 	t.Parallel()
 	backoff := retrypolicy.Backoff{Initial: second, Max: 10 * minute}
 	for name, c := range map[string]struct{ got, minDelay, maxDelay time.Duration }{
-		"busy, first redelivery":        {retrypolicy.InProgressDelay(30*second, hour, 2, 1), 30 * second, 33 * second},
-		"busy, second redelivery":       {retrypolicy.InProgressDelay(30*second, hour, 3, 1), 2 * minute, 132 * second},
-		"busy, a new copy":              {retrypolicy.InProgressDelay(30*second, hour, 1, 1), 30 * second, 33 * second},
 		"outage, first receive":         {of(1, 5).OutageDelay(), 15 * second, 17 * second},
 		"outage, uncounted":             {of(0, 0).OutageDelay(), 15 * second, 17 * second},
 		"outage, second of five":        {of(2, 5).OutageDelay(), 93 * second, 103 * second},
@@ -35,20 +32,44 @@ func TestDelays(t *testing.T) {
 		"requeue, fourth of five":        {of(4, 5).StopOrPauseDelay(), 16 * minute, 18 * minute},
 		"requeue after the last receive": {of(5, 5).StopOrPauseDelay(), 0, 0},
 
-		"batch, many receives left":    {of(95, 100).BatchFailureDelay(second), second, second},
-		"batch, four left":             {of(1, 5).BatchFailureDelay(second), 15 * second, 17 * second},
-		"batch, none left":             {of(5, 5).BatchFailureDelay(second), second, second},
-		"batch with a longer back-off": {of(1, 5).BatchFailureDelay(hour), hour, hour},
-
 		"first failure":         {backoff.DelayAfterFailure(1), second / 2, second},
 		"late failure":          {backoff.DelayAfterFailure(25), 5 * minute, 10 * minute},
-		"late panic":            {backoff.DelayAfterPanic(20, 25), minute, minute},
 		"first unavailable":     {retrypolicy.UnavailableDelay(0, false), second / 2, second},
 		"unavailable in outage": {retrypolicy.UnavailableDelay(hour, false), 5 * second, 10 * second},
 		"unavailable, alone":    {retrypolicy.UnavailableDelay(hour, true), 150 * second, 5 * minute},
 	} {
 		if c.got < c.minDelay || c.got > c.maxDelay {
 			t.Errorf("%s: got %v, want %v to %v", name, c.got, c.minDelay, c.maxDelay)
+		}
+	}
+}
+
+func TestLastFourWaitsAreStretched(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		budget            retrypolicy.ReceiveBudget
+		visibility, least time.Duration
+	}{
+		{of(1, 5), 30 * second, 30 * second},
+		{of(2, 5), 30 * second, 2 * minute},
+		{of(3, 5), 30 * second, 8 * minute},
+		{of(4, 5), 30 * second, 32 * minute},
+		{of(1, 3), 30 * second, 30 * second},
+		{of(2, 3), 30 * second, 2 * minute},
+		{of(96, 100), 30 * second, 30 * second},
+		{of(99, 100), minute, hour},
+		{of(4, 5), 2 * hour, 2 * hour},
+	} {
+		most := min(c.least+c.least/10, max(hour, c.visibility))
+		if got := c.budget.Stretch(second, c.visibility); got < c.least || got > most {
+			t.Errorf("%+v, visibility %v: got %v, want %v to %v", c.budget, c.visibility, got, c.least, most)
+		}
+	}
+	for budget, delay := range map[retrypolicy.ReceiveBudget]time.Duration{
+		of(95, 100): second, of(500, 0): second, of(4, 5): 3 * hour,
+	} {
+		if got := budget.Stretch(delay, minute); got != delay {
+			t.Errorf("%+v: got %v, want the %v that was asked for", budget, got, delay)
 		}
 	}
 }

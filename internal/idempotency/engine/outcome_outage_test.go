@@ -37,8 +37,6 @@ func TestUSR16_AnOutageCostsNoAttempt(t *testing.T) {
 		"joined, rerun":     {"rerun", 1, errors.Join(timeout, out), options{}, "retryable 0 unavailable effect"},
 		"permanent":         {"marked", 1, dedupe.Permanent(out), options{}, "failed 1"},
 		"another operation": {"marked", 0, &engine.Error{Err: out}, options{}, "retryable 1"},
-		"probe":             {"marked", 0, plain, options{OutageProbe: true}, "retryable 0"},
-		"probe, unknown":    {"marked", 1, plain, options{OutageProbe: true}, "unknown 1"},
 		"revoked":           {"marked", 0, plain, options{Revoked: true}, "retryable 0"},
 		"not revoked":       {"marked", 0, plain, options{Revoked: false}, "retryable 1"},
 	} {
@@ -135,47 +133,20 @@ func TestCutOffHandlerLosesItsLeaseButNotItsOutcome(t *testing.T) {
 
 func TestOutagesAreListedAfterFourHoursAndCountAfterADay(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		err  error
-		opts engine.FinishOptions
-	}{
-		"unavailable": {dedupe.Unavailable(errors.New("403")), engine.FinishOptions{}},
-		"probe":       {errors.New("500"), engine.FinishOptions{OutageProbe: true}},
-	} {
-		bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
-			failing := func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return dedupe.Result{}, c.err }
-			for hour := range 26 {
-				rec := dedupetest.RunHandlerWithOptions(t.Context(), claim(t, client, bodyA).Operation, failing,
-					c.opts).Record
-				listed := rec.Attention.Reasons == store.AttentionUnavailable
-				if listed != (hour >= 4) || rec.Retry.Attempt != max(hour-23, 0) {
-					t.Errorf("%s, hour %d: got %d attempts, listed: %v", name, hour, rec.Retry.Attempt, listed)
-				}
-				time.Sleep(time.Hour)
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
+		failing := func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			return dedupe.Result{}, dedupe.Unavailable(errors.New("403"))
+		}
+		for hour := range 26 {
+			op := claim(t, client, bodyA).Operation
+			rec := dedupetest.RunHandlerWithOptions(t.Context(), op, failing, engine.FinishOptions{}).Record
+			listed := rec.Attention.Reasons == store.AttentionUnavailable
+			if listed != (hour >= 4) || rec.Retry.Attempt != max(hour-23, 0) {
+				t.Errorf("hour %d: got %d attempts, listed: %v", hour, rec.Retry.Attempt, listed)
 			}
-		})
-	}
-}
-
-func TestProbeThatSaysNothingAboutTheProviderIsNoOutage(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		handler func(context.Context, *dedupe.Operation) (dedupe.Result, error)
-		revoked bool
-	}{
-		"panic": {func(context.Context, *dedupe.Operation) (dedupe.Result, error) { panic("no") }, false},
-		"revoked": {
-			func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return dedupe.Result{}, io.EOF }, true,
-		},
-	} {
-		bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
-			probe := engine.FinishOptions{OutageProbe: true, Revoked: c.revoked}
-			r := dedupetest.RunHandlerWithOptions(t.Context(), claim(t, client, bodyA).Operation, c.handler, probe)
-			if !r.Record.Retry.UnavailableSince.IsZero() {
-				t.Errorf("%s: got an outage at %v, want none", name, r.Record.Retry.UnavailableSince)
-			}
-		})
-	}
+			time.Sleep(time.Hour)
+		}
+	})
 }
 
 func TestNoErrorAsksForMoreThanTwelveHours(t *testing.T) {

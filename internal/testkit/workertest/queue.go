@@ -1,6 +1,7 @@
 package workertest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -15,7 +16,8 @@ import (
 type Queue struct {
 	Visibility      time.Duration
 	NoGroupBlocking bool // hands out a group's later messages while an earlier one is held, as Kafka does
-	Shared          bool // says that workers compete for its messages, and that each has 100 receives, as on SQS
+	Shared          bool // says that workers compete for its messages, as on SQS
+	MaxReceives     int  // what a Shared queue says that its limit is; default 100. It does not enforce it.
 	Journal         *CallOrderLog
 	Faults          QueueFaultHooks
 
@@ -294,7 +296,7 @@ func (q *Queue) Describe() queue.Capabilities {
 		Name: "a test queue", VisibilityTimeout: q.Visibility, CompetingConsumers: q.Shared, UniqueIDs: true,
 	}
 	if q.Shared {
-		caps.MaxReceives = 100
+		caps.MaxReceives = cmp.Or(q.MaxReceives, 100)
 	}
 	return caps
 }

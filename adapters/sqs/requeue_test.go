@@ -1,0 +1,41 @@
+package sqs_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
+)
+
+func TestLastPollOfAStopDeadLettersALastDeliveryWithItsKeyAndReason(t *testing.T) {
+	for limit, wantDead := range map[int]int{1: 1, 2: 0} {
+		inBubble(t, func(t *testing.T, h *harness) {
+			h.setReceiveLimit(limit)
+			s := h.openChecked()
+			s.Describe().InheritIdentity(func(m *queue.Message) string { return `{"key":"` + string(m.Body) + `"}` })
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			if got, _ := s.Receive(ctx, 1); len(got) > 0 {
+				t.Fatalf("got %v, want a poll that is still running", got)
+			}
+			wait := during(func() { closed(t, s) })
+			elapse(time.Second)
+			h.send("k")
+			wait()
+
+			h.wantLeft(1 - wantDead)
+			dead := h.server.Messages("work-dead")
+			if len(dead) != wantDead {
+				t.Fatalf("limit %d: got %d dead letters, want %d", limit, len(dead), wantDead)
+			}
+			for _, m := range dead {
+				reason, identity := m.Attributes[deadletter.AttributeReason], m.Attributes[deadletter.AttributeIdentity]
+				if reason != deadletter.Exhausted || identity != `{"key":"k"}` {
+					t.Errorf("got the reason %q and the identity %q, want both", reason, identity)
+				}
+			}
+		})
+	}
+}
