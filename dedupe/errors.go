@@ -136,6 +136,9 @@ func Permanent(err error) error { return engine.Permanent(err) }
 //		return "", dedupe.GiveUp(err, func(ctx context.Context) error { return mail.Sorry(ctx, r.Customer) })
 //	}
 //
+// On SQS, the last delivery that maxReceiveCount allows is the last attempt. With a limit of 3, that comes after about
+// three minutes.
+//
 // GiveUp says nothing about the effect: err decides that, so wrap it as usual, for example with [NotCommitted].
 // If this attempt or an earlier one may have had an effect, or if a step has completed, the operation is not given up.
 // Then err counts as if it stood alone, and notify is not called.

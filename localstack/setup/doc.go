@@ -24,7 +24,7 @@
 // The visibility timeout of 60 s matches the lease, and the worker extends both. Polls wait 20 s, and messages are kept
 // for 4 days. A message may have 1,016 KiB, which leaves 8 KiB for the reason of a dead letter.
 //
-// The maximum receive count is 100, far above the default of 25 attempts, because not every receive is an attempt.
+// The maximum receive count is 100, above the default of 50 attempts, because not every receive is an attempt.
 // A message is also received:
 //   - while another worker holds its key,
 //   - about 30 times while its outcome is unknown for 24 hours,
