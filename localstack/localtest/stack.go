@@ -55,6 +55,8 @@ const (
 	// defaultTimeout outlasts the default lease, for which a message waits if another worker holds its key.
 	defaultTimeout = 2 * time.Minute
 	pollInterval   = 50 * time.Millisecond
+	// defaultMaxAttempts ends the retries within seconds, and before a maxReceiveCount of 5 would lengthen their waits.
+	defaultMaxAttempts = 3
 )
 
 // A Stack is one test's queue, dead-letter queue and table.
@@ -263,7 +265,8 @@ func (s *Stack) awaitMessageCount(want int, count func() int) {
 //     Any other store needs UseConfiguredStore.
 //
 // It redirects nothing else: Dedupe.Sender and Dedupe.Results write to wherever they point.
-// Without a Logger, the worker's log goes to the test's log.
+// Without a Logger, the worker's log goes to the test's log. MaxAttempts defaults to 3 here, so that a failing message
+// becomes a dead letter in seconds.
 //
 // A message whose type no route lists fails the test at once, because it would wait 30 minutes for a deploy.
 func (s *Stack) Run(cfg consumer.Config) {
@@ -271,6 +274,7 @@ func (s *Stack) Run(cfg consumer.Config) {
 	cfg.Store = s.substituteStore(cfg.Store)
 	cfg.Source = s.substituteSource(cfg.Source)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.NewTextHandler(s.t.Output(), nil)))
+	cfg.MaxAttempts = cmp.Or(cfg.MaxAttempts, cfg.Dedupe.MaxAttempts, defaultMaxAttempts)
 	s.WaitForMessages(1)
 
 	ctx, stop := context.WithCancel(s.t.Context())
@@ -374,8 +378,10 @@ func (s *Stack) waitUntilEmpty(until context.Context) {
 		case left == 0:
 			empty++
 		case time.Now().After(deadline):
-			s.t.Fatalf("localtest: %d messages are still in the queue after %v; "+
-				"see the worker's log, or raise Stack.Timeout", left, s.Timeout)
+			s.t.Fatalf("localtest: %d messages are still in the queue after %v; see the worker's log; "+
+				"if a handler keeps failing, lower Backoff and MaxBackoff, and set MaxAttempts below the queue's "+
+				"maxReceiveCount, or else lower sqs.Config.VisibilityTimeout; "+
+				"if the work just takes longer, raise Stack.Timeout", left, s.Timeout)
 		default:
 			empty = 0
 		}

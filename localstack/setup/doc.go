@@ -30,8 +30,8 @@
 //   - about 30 times while its outcome is unknown for 24 hours,
 //   - once for each worker that stops while holding it.
 //
-// At that count, SQS moves the message without a reason and without updating its record. This is only a last resort,
-// for messages that crash every worker. The worker dead-letters all other messages itself, with a reason.
+// A lower count works too: the worker dead-letters a message itself if its last delivery fails. Only after a crash on
+// that delivery does SQS move the message, without a reason.
 //
 // The dead-letter queue keeps messages for 14 days, the maximum, because a standard queue counts a moved message's age
 // from its first sending. See "Configuring a dead-letter queue" in the Amazon SQS developer guide.
