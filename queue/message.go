@@ -54,7 +54,8 @@ type Message struct {
 	// DecodeErr says why the source could not read the message. It never quotes the message.
 	// No handler may get such a message. If it wraps dedupe.ErrMissingKey, a worker with other settings may accept it.
 	DecodeErr error
-	// DeadLetterReason is the reason code of a message that is or was a dead letter. It is empty if unknown.
+	// DeadLetterReason is the reason code of a message that is or was a dead letter. It is empty if unknown, as
+	// when SQS has moved the message.
 	DeadLetterReason string
 	// Identity names the operation, tenant and key of a message that is or was a dead letter: see
 	// [Settlement].Identity. A producer can forge it.

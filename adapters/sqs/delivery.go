@@ -212,11 +212,20 @@ func toQueueMessage(m *types.Message, d *delivery) *queue.Message {
 		backdateSentAt(v, arrived.Add(-d.source.cfg.SourceQueueRetention),
 			"when SQS got the message, less the source's SourceQueueRetention")
 	}
-	v.DeadLetterReason = d.original.Reason
+	if !d.WasMovedBySQS() {
+		v.DeadLetterReason = d.original.Reason
+	}
 	v.Identity = d.original.Identity // a dead letter's operation, tenant and key
 	d.sentAt = v.SentAt
 	d.message = v
 	return v
+}
+
+// WasMovedBySQS tells the operator's tools that no worker wrote this dead letter. It may have a reason all the same,
+// from an earlier dead-lettering, because AWS's own redrive keeps all attributes.
+func (d *delivery) WasMovedBySQS() bool {
+	movedFrom := d.systemAttributes[string(types.MessageSystemAttributeNameDeadLetterQueueSourceArn)]
+	return movedFrom != "" || d.original.Reason == ""
 }
 
 func toQueueAttribute(name string, v types.MessageAttributeValue) queue.Attribute {

@@ -45,12 +45,12 @@ func TestARetryNeedsNoAttention(t *testing.T) {
 		h.wantSays(inspect, "a duplicate or a redrive runs it again", "If its message was just redriven, wait")
 		h.leave("order-1", false, errors.New("still down"))
 		h.wantSays(list, underWay)
-		h.wantSays(inspect, "will be retried automatically. There is nothing to do")
+		h.wantSays(inspect, "it runs again when its message arrives", "don't do its work by hand")
 		_, err := dedupetest.Do(t.Context(), h.dedupeClient(dedupe.Config{}), keyOf("order-1"), []byte("1"),
 			func(context.Context, *dedupe.Operation) (int, error) {
 				h.wantSays(list, underWay)
 				h.wantSays(list+" --json", `"retrying":true`)
-				h.wantSays(inspect, "There is nothing to do")
+				h.wantSays(inspect, "A worker has claimed it", "Check again when that attempt has ended")
 				return 0, errors.New("permanently down")
 			})
 		if err == nil {

@@ -250,6 +250,7 @@ type deadLetterJSON struct {
 	Operation        string    `json:"operation,omitempty"`
 	MessageID        string    `json:"message_id"`
 	DeadLetterReason string    `json:"dead_letter_reason,omitempty"` // empty if the broker moved it
+	MovedBySQS       bool      `json:"moved_by_sqs,omitempty"`
 	State            string    `json:"state"`
 	SentAt           time.Time `json:"sent_at,omitzero"`
 	WillRedrive      bool      `json:"will_redrive"`
@@ -265,7 +266,7 @@ func newDeadLetterJSON(l triage.DeadLetter, opts triage.RedriveOptions) deadLett
 	v := deadLetterJSON{
 		MessageID: l.Message.ID, DeadLetterReason: l.Message.DeadLetterReason, State: l.Record.State.String(),
 		SentAt: l.Message.SentAt, WillRedrive: l.ShouldRedrive(opts), Explanation: l.Explanation,
-		CanPayAgain: l.ShouldRedrive(opts) && l.NeedsWarning(),
+		CanPayAgain: l.ShouldRedrive(opts) && l.NeedsWarning(), MovedBySQS: l.WasMovedBySQS(),
 	}
 	v.Operation = l.Record.Key.Operation
 	if key := l.Record.Key; key.ID != "" && !l.LacksOperationName() {
@@ -309,7 +310,7 @@ func (a *app) printDeadLetters(deadLetters []triage.DeadLetter, opts triage.Redr
 		fmt.Fprintln(a.stdout, "no dead letters found")
 		return nil
 	}
-	toRedrive, risky := 0, 0
+	toRedrive, risky, moved := 0, 0, 0
 	printColumns(a.stdout, func(line func(...string)) {
 		line("PLAN", "TENANT", "OPERATION", "KEY", "AGE", "REASON", "STATE", "WHAT HAPPENS")
 		for _, l := range deadLetters {
@@ -334,8 +335,12 @@ func (a *app) printDeadLetters(deadLetters []triage.DeadLetter, opts triage.Redr
 			if v.LastError != "" {
 				v.Explanation += "; last error: " + v.LastError
 			}
-			line(plan, tenant, operation, key, formatAge(now, v.SentAt), cmp.Or(v.DeadLetterReason, "-"), v.State,
-				v.Explanation)
+			reason := cmp.Or(v.DeadLetterReason, "-")
+			if v.MovedBySQS {
+				reason = "moved by SQS"
+				moved++
+			}
+			line(plan, tenant, operation, key, formatAge(now, v.SentAt), reason, v.State, v.Explanation)
 		}
 	})
 	fmt.Fprintf(a.stdout, "\n%d to redrive, %d to skip\n", toRedrive, len(deadLetters)-toRedrive)
@@ -343,6 +348,9 @@ func (a *app) printDeadLetters(deadLetters []triage.DeadLetter, opts triage.Redr
 		for _, to := range slices.Sorted(maps.Keys(counts)) {
 			fmt.Fprintf(a.stdout, "%d to %s\n", counts[to], to)
 		}
+	}
+	if moved > 0 {
+		fmt.Fprintf(a.stdout, "%d moved by SQS: %s\n", moved, triage.MovedBySQSAdvice)
 	}
 	if risky > 0 {
 		fmt.Fprintf(a.stdout, "%d marked with ! can take effect twice: first check for an earlier effect\n", risky)

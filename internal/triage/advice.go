@@ -46,9 +46,10 @@ type SuggestedAction struct {
 }
 
 const (
-	textNothingToDo = "There is nothing to do."
 	// A record does not say where its message is. It may still be in its queue.
 	textIfDeadLetter = "If its message is a dead letter"
+	// Nor does it say that its message will come. A last delivery can end without a write, as in a crash.
+	textRedriveIfDeadLetter = textIfDeadLetter + ", redrive it, and don't do its work by hand."
 	// This is the back-off from which [DecisionPlan] estimates MaxRedeliveryDelay.
 	textRedeliveryDelay = "A queued message returns by itself. " +
 		"That takes about as long as it had waited before the decision, and at most about an hour."
@@ -123,6 +124,7 @@ func (a *OperatorAdvice) explainInProgress(rec store.Record, takeover, now time.
 	if a.Cause == CauseLeaseExpired {
 		a.addText("Its lease has ended, so its worker is dead or stalled.", describePartialCompletion(rec),
 			"The next delivery or a reconciler normally takes over.")
+		a.explainLastDelivery(rec)
 		a.explainTakeover(rec, now)
 		a.adviseProviderCheck(rec)
 		return
@@ -132,8 +134,16 @@ func (a *OperatorAdvice) explainInProgress(rec store.Record, takeover, now time.
 		a.addText(describeOutage(rec), "A worker is trying it again.", "Check again when that attempt has ended.")
 		return
 	}
-	a.addText("A worker has claimed it.", textNothingToDo,
+	a.addText("A worker has claimed it.", "Check again when that attempt has ended.",
 		"If that worker has died, another can take over after "+formatTime(takeover)+".")
+	a.explainLastDelivery(rec)
+}
+
+// explainLastDelivery is for a worker that may have died on its message's last delivery.
+func (a *OperatorAdvice) explainLastDelivery(rec store.Record) {
+	if IsFromQueue(rec) {
+		a.addText("If its message is a dead letter, no delivery comes until you redrive it.")
+	}
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
@@ -211,7 +221,7 @@ func describeNextRun(rec store.Record, cause WaitCause) []string {
 	case !IsFromQueue(rec):
 		return []string{"It runs again when its HTTP client repeats the request."}
 	case cause == CauseRetrying:
-		return []string{"Its last attempt failed, and it will be retried automatically. " + textNothingToDo}
+		return []string{"Its last attempt failed, and it runs again when its message arrives.", textRedriveIfDeadLetter}
 	case cause == CauseExhausted:
 		return []string{
 			"Its attempts are used up, or no message came for the next one.",
@@ -233,7 +243,7 @@ func describeNextRun(rec store.Record, cause WaitCause) []string {
 			"If the message is a dead letter, redrive it. If it is gone, have its producer send it again.",
 		}
 	}
-	return []string{"It runs again when its message arrives.", textNothingToDo}
+	return []string{"It runs again when its message arrives.", textRedriveIfDeadLetter}
 }
 
 func (a *OperatorAdvice) explainFailed(rec store.Record) {

@@ -53,8 +53,8 @@ type DeadLetter struct {
 	// Show it wherever an operator confirms the redrive.
 	Precondition string
 
-	// NoEffect means that the worker rejected the message before any run. The operator then gets no warning. A second
-	// operator's approval is not waived, because somebody may have sent the request again under a new key.
+	// NoEffect means that a worker dead-lettered the message before any run. The operator then gets no warning. A
+	// second operator's approval is not waived, because somebody may have sent the request again under a new key.
 	NoEffect bool
 
 	// CanPayAgain means that the record does not rule out a second effect if the dead letter goes back.
@@ -79,6 +79,15 @@ func (l DeadLetter) StaysForLookup() bool {
 
 // LacksOperationName reports whether the dead letter's operation is not known. No record was read for it.
 func (l DeadLetter) LacksOperationName() bool { return l.Record.Key.Operation == "" }
+
+// WasMovedBySQS reports whether SQS moved the message at its queue's maxReceiveCount. The message then has no reason.
+func (l DeadLetter) WasMovedBySQS() bool {
+	receipt, ok := l.Message.Receipt.(interface{ WasMovedBySQS() bool })
+	return ok && receipt.WasMovedBySQS()
+}
+
+// MovedBySQSAdvice is for each dead letter that SQS has moved.
+const MovedBySQSAdvice = "a worker may have died on its last delivery, so never resend it under another key"
 
 // PreviewRedrive says what the worker would do with a dead letter. It usually costs one read, and writes nothing.
 // It never looks at the body, which only the worker can decode and compare. It reads no record outside s.Scope, and
@@ -131,6 +140,9 @@ func (l DeadLetter) TombstoneWarning() string {
 func (l DeadLetter) predictRedriveOutcome(
 	locator deadLetterRecordLocator, now time.Time,
 ) (PredictedRedriveOutcome, string) {
+	// If SQS moved the message, its attributes may have the reason of an earlier dead-lettering. That is out of date,
+	// but still keeps a message back that may have been replaced since.
+	written, _ := deadletter.Read(l.Message)
 	switch reason, rec := l.Message.DeadLetterReason, l.Record; {
 	case rec.Role == store.RoleProduce && rec.State == store.StateCompleted && !l.CanPayAgain:
 		// A producer's transactional outbox (SendTx) wrote this record under the worker's operation name. So
@@ -142,11 +154,13 @@ func (l DeadLetter) predictRedriveOutcome(
 		// message again, unless the worker has another name by now.
 		return RedriveInvalid, dlqmeta.RedriveAdvice(deadletter.OperationNameShared) +
 			"; only if the worker has never run an operation, rename the worker instead, and redrive with --invalid"
-	case rec.Role != store.RolePerform, rec.State == store.StateAbsent && reason == deadletter.OperationNameShared:
+	case rec.Role != store.RolePerform,
+		rec.State == store.StateAbsent && written.Reason == deadletter.OperationNameShared:
 		// The same clash of names, but no completed record is sure to stop the message. The advice for a route is to
 		// resend it under a new key. If somebody has, a redrive could run it twice once the record has expired.
 		return RedriveBlocked, dlqmeta.RedriveAdvice(deadletter.OperationNameShared)
-	case rec.State == store.StateAbsent && isTerminalReason(reason): // It stays ended after its record has expired.
+	case rec.State == store.StateAbsent && isTerminalReason(written.Reason):
+		// It stays ended after its record has expired.
 		return RedriveBlocked, "it had ended, and its record is gone or the operation has another name; " +
 			"only if it is still needed, have its producer send it again"
 	case rec.State == store.StateAbsent && reason == deadletter.OlderThanWindow,
@@ -176,9 +190,11 @@ func (l DeadLetter) predictRedriveOutcome(
 	case l.LacksOperationName():
 		return RedriveRuns, "no worker wrote this dead letter, and it may belong to any operation of the queue; " +
 			"the worker finds its record if there is one, and otherwise runs it"
-	case rec.State == store.StateAbsent && locator.keysGuessed:
+	case rec.State == store.StateAbsent && (locator.keysGuessed || l.WasMovedBySQS()):
 		return RedriveRuns, "no worker wrote this dead letter, and its record was not found; " +
 			"the worker finds the record if there is one, and otherwise runs it"
+	case l.ranOutOfDeliveriesUnclaimed(locator, now):
+		return RedriveRuns, "it runs: it has no record, because its deliveries ran out before a worker started it"
 	}
 	return redriveOutcomeOf(l.Message.DeadLetterReason, l.Record, l.CanPayAgain, now)
 }
@@ -192,8 +208,16 @@ func explainAwaitedLookup(rec store.Record) string {
 func (l DeadLetter) hadNoEffect(locator deadLetterRecordLocator, now time.Time) bool {
 	// Within the window, an earlier run would have left a record.
 	byWorker := !locator.keysGuessed || lacksRoute(l.Message)
-	return l.Record.State == store.StateAbsent && isInvalidMessageReason(l.Message.DeadLetterReason) && byWorker &&
+	rejected := l.Record.State == store.StateAbsent && isInvalidMessageReason(l.Message.DeadLetterReason) && byWorker &&
 		!locator.isPastRunDeadline(now)
+	return rejected || l.ranOutOfDeliveriesUnclaimed(locator, now)
+}
+
+// ranOutOfDeliveriesUnclaimed reports whether the message reached its queue's maxReceiveCount without a claim, as a
+// stop or a blocked FIFO group can cause. Its worker saw no record, and none can have expired yet.
+func (l DeadLetter) ranOutOfDeliveriesUnclaimed(locator deadLetterRecordLocator, now time.Time) bool {
+	return l.Message.DeadLetterReason == deadletter.Exhausted && l.Record.State == store.StateAbsent &&
+		len(locator.candidateKeys) > 0 && locator.OwnerHash == "" && now.Before(locator.RunDeadline)
 }
 
 // lacksRoute reports whether a worker wrote the dead letter because it knew no operation for it.
@@ -276,6 +300,9 @@ func newDeadLetterRecordLocator(s DeadLetterFilter, m *queue.Message) deadLetter
 	l.partialKey = l.Key()
 	l.keysGuessed = l.Operation == ""
 	tenant, ids := l.Tenant, []string{l.ID}
+	if slices.Contains(l.MessageIDs, l.ID) { // The key is the message id, and an earlier id may have the record.
+		ids = l.MessageIDs
+	}
 	// A worker may use the message id as the idempotency key, and a redrive changes that id. So the redriven copy must
 	// carry the old id, even if the record cannot be found from here. A worker's identity may lack the current id,
 	// because AWS's own redrive leaves the identity on the message.

@@ -60,7 +60,18 @@ func (l deadLetter) IsSafeToRedrive() bool {
 // DeadLetterReason is the reason's code, as logs and the command line spell it.
 // A producer can forge it, so it is cut short.
 func (l deadLetter) DeadLetterReason() string {
+	if l.WasMovedBySQS() {
+		return "Moved by SQS"
+	}
 	return cmp.Or(bytesPreviewOf([]byte(l.Message.DeadLetterReason), maxReasonBytes).Text, "Moved by the broker")
+}
+
+// MovedBySQSAdvice is "" unless SQS has moved the dead letter.
+func (l deadLetter) MovedBySQSAdvice() string {
+	if l.WasMovedBySQS() {
+		return triage.MovedBySQSAdvice
+	}
+	return ""
 }
 
 // withDLQBatch locks the batch that the form names.

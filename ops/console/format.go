@@ -95,11 +95,13 @@ func waitCauseHelpText(cause triage.WaitCause) string {
 		return "It is still retried, so do nothing by hand. Fix the cause, or open it to terminate it."
 	case triage.CauseUnsent:
 		return "Check that a worker or a relay runs, and can reach the destination."
-	case triage.CauseRetryable:
+	case triage.CauseRetryable, triage.CauseRetrying:
 		return "Wait for the message, or redrive it if it is a dead letter."
-	case triage.CauseReconciling, triage.CauseRetrying, triage.CauseNone:
+	case triage.CauseReconciling:
+		return "A reconciler is asking the provider. Afterwards, redrive the message if it is a dead letter."
+	case triage.CauseNone:
 	}
-	return "There is nothing to do."
+	return "It has just left the list."
 }
 
 func formatDuration(d time.Duration) string {

@@ -264,7 +264,7 @@ func preview(t *testing.T, c *consumer.Consumer, m *queue.Message) (triage.DeadL
 // The preview has none of the worker's settings. The dead letter says when it becomes too old.
 func TestRedriveRejectsWhatIsTooOld(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
-		id := dlqmeta.IdentityOf(keyOf("k"), "")
+		id := dlqmeta.IdentityOf(keyOf("k"), "the owner of its last attempt")
 		id.RunDeadline = time.Now().Add(time.Hour)
 		c, m := h.NewConsumer(), &queue.Message{Identity: id.String(), DeadLetterReason: deadletter.Exhausted}
 		d, err := preview(t, c, m)

@@ -123,6 +123,7 @@ func sqsFacts() []awsFact {
 		{id: "A96", name: "sends-ten", check: checkSendBatch},
 		{id: "A97", name: "batch-too-long", check: checkBatchPayloadLimit},
 		{id: "A98", name: "messages-are-counted", check: checkMessageCounts},
+		{id: "A142", noCheckReason: "without it, the tools only show an earlier reason"},
 	}
 }
 

@@ -1,0 +1,65 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
+)
+
+// crashOnTheLastDelivery lets SQS move a message to the dead-letter queue. A message has an earlier reason if AWS has
+// redriven it, because that keeps all attributes.
+func crashOnTheLastDelivery(h *harness, earlierReason string) {
+	h.t.Helper()
+	w := newWard(h)
+	w.receives = "1"
+	url := w.open()
+	attributes := map[string]types.MessageAttributeValue{
+		queue.DefaultKeyAttribute:       {DataType: new("String"), StringValue: new("order-1")},
+		queue.DefaultOperationAttribute: {DataType: new("String"), StringValue: new("refund")},
+	}
+	if earlierReason != "" {
+		attributes[deadletter.AttributeReason] = types.MessageAttributeValue{
+			DataType: new("String"), StringValue: &earlierReason,
+		}
+	}
+	client := awssqs.NewFromConfig(h.aws())
+	_, err := client.SendMessage(h.t.Context(), &awssqs.SendMessageInput{
+		QueueUrl: &url, MessageBody: new("1"), MessageAttributes: attributes,
+	})
+	consoletest.Must(h.t, err)
+	for range 2 {
+		_, err = client.ReceiveMessage(h.t.Context(), &awssqs.ReceiveMessageInput{QueueUrl: &url})
+		consoletest.Must(h.t, err)
+		time.Sleep(2 * time.Minute)
+	}
+}
+
+func TestToolsSayThatSQSMovedADeadLetter(t *testing.T) {
+	const redrive = "redrive -o refund --queue refunds"
+	for earlierReason, plan := range map[string]string{
+		"":                       "1 marked with !",
+		deadletter.MalformedBody: "1 marked with !", // The worker was fixed, and may have run it.
+		deadletter.Terminated:    "0 to redrive",    // It may have been paid by hand.
+	} {
+		onCall(t, func(t *testing.T, h *harness) {
+			crashOnTheLastDelivery(h, earlierReason)
+			out := h.does(redrive, 0)
+			wantTexts(t, out, "order-1", "1 moved by SQS", plan)
+			if earlierReason != "" && strings.Contains(out, earlierReason) {
+				t.Errorf("got the earlier reason in:\n%s", out)
+			}
+			h.wantSays(redrive+" --json", `"moved_by_sqs":true`)
+			h.console("-o refund --queue refunds --decide", func(p consoletest.BrowserPage) {
+				p.Get("deadletters").Submit("Poll for messages").WantHTML("Moved by SQS").
+					Click("order-1").WantHTML("last delivery", "Moved by SQS")
+			})
+		})
+	}
+}

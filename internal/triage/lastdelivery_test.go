@@ -1,0 +1,162 @@
+package triage_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A message's last delivery can end without a write to its record: the worker crashes, or stops before it has run it.
+
+func (b backlog) newWorker(recovery dedupe.Recovery) *workertest.Harness {
+	h := workertest.NewHarness(b.t)
+	h.Operation = "job"
+	h.Config.Recovery = recovery
+	h.Open = func() (queue.Source, store.Store) { return h.Queue, b.store }
+	return h
+}
+
+// loseMessage leaves the record of "x" in that state, after a call that may have paid. Its message never comes again.
+func (b backlog) loseMessage(recovery dedupe.Recovery, call bool, state store.State) {
+	var running store.Record
+	pay := func() error {
+		running = b.load("x")
+		return dedupe.RetryAfter(errDown, time.Minute)
+	}
+	h := b.newWorker(recovery)
+	if call {
+		h.SetCallHandler(func(context.Context, string, workertest.OrderPayload) (string, error) { return "", pay() })
+	} else {
+		h.SetJobHandler(func(context.Context, workertest.OrderPayload) error { return pay() })
+	}
+	h.Queue.Send(workertest.NewMessage("x", `{}`))
+	h.RunWorkerFor(time.Second)
+	if state == store.StateInProgress {
+		b.edit("x", func(rec *store.Record) { *rec = running })
+	}
+	if rec := b.load("x"); rec.State != state || state == store.StateRetryable && !rec.MayHaveUnrecordedEffect() {
+		b.t.Fatalf("got %+v, want it to be %s after a possible effect", rec, state)
+	}
+}
+
+func (b backlog) wantAdviceToRedrive(when string) {
+	b.t.Helper()
+	advice := b.Advise(b.load("x"))
+	text := fmt.Sprint(advice.Text, advice.Suggestions)
+	if strings.Contains(text, "nothing to do") || !strings.Contains(text, "is a dead letter") {
+		b.t.Errorf("%s: got %s, want advice for a dead letter", when, text)
+	}
+}
+
+func TestRecordWhoseMessageIsGoneNeedsAttentionAfterADay(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		recovery dedupe.Recovery
+		call     bool
+	}{
+		"SameKey":     {dedupe.SameKey(24 * time.Hour), true},
+		"AtLeastOnce": {dedupe.AtLeastOnce(), false},
+	} {
+		for _, state := range []store.State{store.StateInProgress, store.StateRetryable} {
+			t.Run(name+" "+state.String(), func(t *testing.T) {
+				withBacklog(t, func(t *testing.T, b backlog) {
+					b.loseMessage(c.recovery, c.call, state)
+					b.wantAdviceToRedrive("at once")
+					time.Sleep(23 * time.Hour)
+					b.wantAdviceToRedrive("after 23 hours")
+
+					b.newWorker(c.recovery).RunWorkerFor(3 * time.Hour) // It scans the table once an hour.
+					listed, _, err := b.List(t.Context(), triage.RecordFilter{})
+					if err != nil || len(listed) != 1 || !b.Advise(listed[0]).Cause.NeedsAttention() {
+						t.Fatalf("got the list %+v and %v, want the record to need attention", listed, err)
+					}
+					if !listed[0].ExpiresAt.IsZero() {
+						t.Errorf("got the expiry %v, want none", listed[0].ExpiresAt)
+					}
+					b.wantAdviceToRedrive("on the list")
+				})
+			})
+		}
+	}
+}
+
+// unreadIdentity is the identity in a dead letter whose worker has not read the record.
+func unreadIdentity(id string) dlqmeta.RecordIdentity {
+	identity := dlqmeta.IdentityOf(job(id), "")
+	identity.RunDeadline = time.Now().Add(24 * time.Hour)
+	return identity
+}
+
+func (b backlog) previewExhausted(identity dlqmeta.RecordIdentity) triage.DeadLetter {
+	m := &queue.Message{ID: "m", DeadLetterReason: deadletter.Exhausted, Identity: identity.String()}
+	return must(b.PreviewRedrive(b.t.Context(), triage.DeadLetterFilter{}, m))
+}
+
+func TestDeadLetterWithoutAHistoryIsJudgedByItsRecord(t *testing.T) {
+	t.Parallel()
+	timeOutUnderSameKey := func(b backlog, id string) {
+		b.attempt(job(id), dedupe.SameKey(time.Hour), failsInStep(errDown))
+	}
+	for name, c := range map[string]struct {
+		arrange func(backlog, string)
+		outcome triage.PredictedRedriveOutcome
+		warns   bool
+		says    string
+	}{
+		"absent":      {stayQueued, triage.RedriveRuns, false, "no record"},
+		"retryable":   {timeOutUnderSameKey, triage.RedriveRuns, true, "may have taken effect"},
+		"in progress": {backlog.crash, triage.RedriveDuplicate, true, "may have taken effect"},
+		"unknown":     {backlog.timeOut, triage.RedriveBlocked, true, "ask the provider"},
+		"completed":   {backlog.pay, triage.RedriveDuplicate, false, "it is completed"},
+	} {
+		withBacklog(t, func(t *testing.T, b backlog) {
+			c.arrange(b, "x")
+			got := b.previewExhausted(unreadIdentity("x"))
+			if got.Outcome != c.outcome || got.NeedsWarning() != c.warns || !strings.Contains(got.Explanation, c.says) {
+				t.Errorf("%s: got %d, a warning %t and %q; want %d, %t and %q",
+					name, got.Outcome, got.NeedsWarning(), got.Explanation, c.outcome, c.warns, c.says)
+			}
+		})
+	}
+}
+
+func TestExhaustedDeadLetterWarnsIfItsRecordMayBeGone(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*dlqmeta.RecordIdentity){
+		"its worker read a record": func(id *dlqmeta.RecordIdentity) { id.OwnerHash = "0123456789abcdef" },
+		"its age is unknown":       func(id *dlqmeta.RecordIdentity) { id.RunDeadline = time.Time{} },
+		"it is too old":            func(id *dlqmeta.RecordIdentity) { id.RunDeadline = time.Now().Add(-time.Hour) },
+		"it has no key":            func(id *dlqmeta.RecordIdentity) { id.ID = "" },
+	} {
+		withBacklog(t, func(t *testing.T, b backlog) {
+			identity := unreadIdentity("x")
+			change(&identity)
+			if got := b.previewExhausted(identity); !got.NeedsWarning() {
+				t.Errorf("%s: got no warning with %q", name, got.Explanation)
+			}
+		})
+	}
+}
+
+// If the message id is the key, a redrive changes it. Only a worker that reads the records restores the first one.
+func TestDeadLetterWithoutAHistoryFindsTheRecordOfAnEarlierMessageID(t *testing.T) {
+	t.Parallel()
+	withBacklog(t, func(t *testing.T, b backlog) {
+		b.timeOut("first")
+		identity := unreadIdentity("second")
+		identity.MessageIDs = []string{"first", "second"}
+		if got := b.previewExhausted(identity); got.Record.Key != job("first") || got.Outcome != triage.RedriveBlocked {
+			t.Errorf("got the key %v and %q, want the unknown outcome of the first id", got.Record.Key, got.Explanation)
+		}
+	})
+}
