@@ -13,7 +13,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -335,8 +334,7 @@ func TestUSR01_NothingStartsAfterItsVisibilityEnded(t *testing.T) {
 	}
 }
 
-// departing tells a second after each delivery that another worker will have it, and says how long a pending message
-// may wait.
+// departing tells a second after each delivery that another worker will have it.
 type departing struct{ *fakeQueue }
 
 func (d departing) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
@@ -347,12 +345,6 @@ func (d departing) Receive(ctx context.Context, limit int) ([]*queue.Message, er
 		time.AfterFunc(time.Second, func() { close(gone) })
 	}
 	return ms, err
-}
-
-func (d departing) Describe() queue.Capabilities {
-	t := d.fakeQueue.Describe()
-	t.PendingTimeout = 10 * time.Minute
-	return t
 }
 
 // A message that another worker will have: its handler goes on if it runs, and is not started if it waits.
@@ -377,18 +369,6 @@ func TestHoldOverEndsOnlyWhatWaits(t *testing.T) {
 		if e := h.FirstEvent("m-" + waits); e.Disposition != queue.Abandoned || e.Ran || e.Duration > 2*time.Second {
 			t.Errorf("got %+v of the one that waited, want it left after a second", e)
 		}
-	})
-}
-
-// A source whose offset cannot pass a message recommends how long to wait for an unknown outcome.
-func TestSourceBoundsPending(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		h.Config.Recovery = dedupe.AtMostOnce()
-		h.Handle = workertest.HandlerFailingWith(context.DeadlineExceeded)
-		h.Source = departing{h.Queue}
-		h.Queue.Send(message("k", `{"amount":1}`))
-		h.RunWorkerFor(time.Hour)
-		h.WantDeadLetter("m-k", deadletter.OutcomePending)
 	})
 }
 

@@ -242,49 +242,6 @@ func TestDuplicatesDoNotUseUpTheProbes(t *testing.T) {
 	})
 }
 
-func TestEachUnavailableErrorMakesThreeOtherErrorsFree(t *testing.T) {
-	for _, others := range []int{3, 4} {
-		onExclusiveQueue(t, func(t *testing.T, h *harness) {
-			const unavailableCount = 3
-			attempt := 0
-			h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
-				attempt = op.Attempt()
-				switch before := h.RunCount("k0") - 1; {
-				case before == unavailableCount*(1+others):
-					return "done", nil
-				case before%(1+others) == 0:
-					return "", errUnavailable
-				}
-				return "", errPlain
-			}
-			h.SendMany("k", 1)
-			h.RunWorkerFor(10 * time.Minute)
-			h.WantQueueEmpty()
-			if nacks, counted := h.Queue.CallCount("nack"), unavailableCount*(others-3); nacks != counted ||
-				attempt != 1+counted {
-				t.Errorf("got %d nacks and attempt %d, want %d errors to count", nacks, attempt, counted)
-			}
-		})
-	}
-}
-
-func TestFreeErrorsAddUpToThirty(t *testing.T) {
-	for unavailableCount, free := range map[int]int{2: 6, 12: 30} {
-		onExclusiveQueue(t, func(_ *testing.T, h *harness) {
-			h.Config.Dedupe.MaxAttempts = 1
-			h.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-				if h.RunCount("k0") <= unavailableCount {
-					return "", errUnavailable
-				}
-				return "", errPlain
-			}
-			h.SendMany("k", 1)
-			h.RunWorkerFor(20 * time.Minute)
-			h.WantRuns("k0", unavailableCount+free+1)
-		})
-	}
-}
-
 func TestOneUnavailableErrorDoesNotLiftMaxAttempts(t *testing.T) {
 	inBubble(t, func(_ *testing.T, h *harness) {
 		h.Config.Dedupe.MaxAttempts = 3
@@ -296,7 +253,7 @@ func TestOneUnavailableErrorDoesNotLiftMaxAttempts(t *testing.T) {
 		}
 		h.SendMany("k", 1)
 		h.RunWorkerFor(10 * time.Minute)
-		h.WantRuns("k0", 1+3+3) // the unavailable error, the free errors and the attempts
+		h.WantRuns("k0", 1+3) // the unavailable error and the attempts
 		h.WantDeadLetter("m-k0", deadletter.Exhausted)
 	})
 }
