@@ -22,23 +22,23 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-func TestUSR16_ShortestBackoffsAddUpToAnHour(t *testing.T) {
+func TestUSR16_ShortestBackoffsAddUpToThreeHours(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Dedupe.MaxAttempts = 0
 		h.Handle = workertest.HandlerFailingWith(errPlain)
 		h.Queue.Send(message("k", `{"amount":1}`))
-		h.RunWorkerFor(3 * time.Hour)
+		h.RunWorkerFor(7 * time.Hour)
 		h.WantRuns("k", engine.DefaultMaxAttempts)
 		var shortest time.Duration
 		for i, got := range h.Queue.EntryByID("m-k").NackDelays {
-			most := min(time.Second<<i, 10*time.Minute)
+			most := min(time.Second<<min(i, 10), 10*time.Minute)
 			if got < most/2 || got > most {
 				t.Errorf("delay after attempt %d: got %v, want %v to %v", i+1, got, most/2, most)
 			}
 			shortest += most / 2
 		}
-		if shortest <= time.Hour {
-			t.Errorf("with the worst jitter all attempts take %v, want more than an hour", shortest)
+		if shortest <= 3*time.Hour {
+			t.Errorf("with the worst jitter all attempts take %v, want more than three hours", shortest)
 		}
 	})
 }
@@ -305,7 +305,7 @@ func TestErrorBeforeTheFirstStepLeavesNoUnknownOutcomeUnderSameKey(t *testing.T)
 	})
 }
 
-func TestBadItemInTheMiddleOfALoopSoonReachesAnOperator(t *testing.T) {
+func TestBadItemInTheMiddleOfALoopReachesAnOperator(t *testing.T) {
 	t.Parallel()
 	for _, steps := range [][]string{{"pay/a=a", "pay/a=b"}, {"pay/a=a", "pay/b c=b"}, {"refund=a", "pay/b c=b"}} {
 		atSite(t, func(t *testing.T, s *site) {

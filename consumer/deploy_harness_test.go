@@ -61,6 +61,7 @@ func (s *site) start(cfg consumer.Config) (c *consumer.Consumer, stop func()) {
 	s.t.Helper()
 	cfg.Operation, cfg.Logger = refundKey.Operation, cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.Reconciler.ScanInterval = reconcile.NeverScan
+	cfg.MaxAttempts = cmp.Or(cfg.MaxAttempts, cfg.Dedupe.MaxAttempts, 10)
 	if cfg.Source == nil {
 		cfg.Source = s.queue.Source()
 	}

@@ -132,7 +132,7 @@ func TestOperatorLetsALooserRecoveryGoOnWithStartedSteps(t *testing.T) {
 	})
 }
 
-// Nothing tells such a handler from one with steps until it has run. But it must not run 25 times.
+// Nothing tells such a handler from one with steps until it has run. But it must not run in each attempt.
 func TestHandlerThatBypassesItsStepsIsStoppedAtOnce(t *testing.T) {
 	t.Parallel()
 	for _, recovery := range []string{"AtLeastOnce", "AtMostOnce", "Lookup"} {

@@ -139,9 +139,6 @@ func TestNoAttemptIsTheLastInTheFirstDayOfAnOutage(t *testing.T) {
 		h.Config.Recovery = dedupe.SameKey(100 * time.Hour)
 		h.Config.Dedupe.MaxAttempts = 1
 		h.SetCallHandler(func(ctx context.Context, _ string, _ order) (string, error) {
-			if h.RunCount("k") == 2 { // An attempt during an outage counts as unavailable, whatever its error.
-				return "", h.orGiveUp(ctx, errLocked)
-			}
 			return "", h.orGiveUp(ctx, dedupe.RetryAfter(dedupe.Unavailable(errBroken), 10*time.Minute))
 		})
 		h.Queue.Send(message("k", `{"amount":1}`))

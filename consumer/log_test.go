@@ -54,15 +54,15 @@ func TestWithTheDefaultsEachFailedAttemptIsInTheLog(t *testing.T) {
 		h.Queue.Send(message(secretKey, workertest.SecretBody))
 		h.Queue.Entries[0].Message.ID = "m"
 		w := workertest.StartWorker(t, c)
-		elapse(4 * time.Hour)
+		elapse(7 * time.Hour)
 		w.Stop()
 	})
 	const failed, ids = `WARN msg="handler failed" operation=mail err="smtp: 535 bad password" `,
 		` key_hash=\w+ message_id=m\b`
-	wantLines(t, log, failed+`attempt=\d+ next=retry in=\S+s`+ids, 24)
-	wantLines(t, log, failed+`attempt=25 next="dead letter"`+ids, 1)
+	wantLines(t, log, failed+`attempt=\d+ next=retry in=\S+s`+ids, 49)
+	wantLines(t, log, failed+`attempt=50 next="dead letter"`+ids, 1)
 	wantLines(t, log, `WARN msg="dead letter" .*reason=attempts_exhausted err="smtp: 535 bad password".*`+ids, 1)
-	wantLines(t, log, `WARN|ERROR`, 26)
+	wantLines(t, log, `WARN|ERROR`, 51)
 	wantLines(t, log, `provider|pay|requeued=0 dead_lettered=0|=""|`+secretKey+"|"+secretCard, 0)
 }
 

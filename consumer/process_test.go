@@ -230,9 +230,8 @@ func TestNewerSchemaGoesBackAndStopsNothing(t *testing.T) {
 	})
 }
 
-// The number of receives of a message whose operation runs elsewhere grows with the logarithm of the time, up to one an
-// hour.
-func TestBusyIsReceivedEverMoreRarely(t *testing.T) {
+// The other worker may die at any time, so the message returns whenever the lease could have ended.
+func TestDuplicateOfARunningKeyReturnsOnceALease(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		other := h.NewConsumer() // another process: it meets this one in the store only
 		claimed := make(chan struct{})
@@ -248,28 +247,18 @@ func TestBusyIsReceivedEverMoreRarely(t *testing.T) {
 			close(claimed)
 			dedupetest.RunHandler(t.Context(), a.Operation,
 				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-					elapse(5 * time.Hour)
+					elapse(10 * time.Minute)
 					return dedupe.Result{}, nil
 				})
 		}()
 		<-claimed
 		h.Queue.Send(message("k", `{"amount":1}`))
-		h.RunWorkerFor(7 * time.Hour)
+		h.RunWorkerFor(12 * time.Minute)
 		h.WantRuns("k", 0)
 		h.WantQueueEmpty()
-		e := h.Queue.EntryByID("m-k")
-		if n := len(e.ReceiveTimes); n < 8 || n > 14 {
-			t.Errorf("%d receives in five hours, want about the logarithm of an hour over a lease, and one an hour", n)
-		}
-		for i, d := range e.NackDelays {
-			ran := e.ReceiveTimes[i].Sub(e.ReceiveTimes[0])
-			if i == 1 { // A second receive looks like the one after a crash, so it waits only for the lease.
-				ran = 0
-			}
-			if d < min(ran, time.Hour) || d < 40*time.Second || d > 66*time.Minute {
-				t.Errorf("after %v it went back for %v, want at least as long and at least the rest of the lease",
-					ran, d)
-			}
+		delays := h.Queue.EntryByID("m-k").NackDelays
+		if len(delays) < 7 || slices.Min(delays) < 40*time.Second || slices.Max(delays) > 90*time.Second {
+			t.Errorf("got the delays %v in ten minutes, want each to last about the rest of the lease", delays)
 		}
 	})
 }

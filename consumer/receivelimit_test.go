@@ -5,11 +5,13 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
@@ -117,17 +119,115 @@ func TestUnavailableOnTheLastDelivery(t *testing.T) {
 	})
 }
 
-func TestUnknownOutcomeWaitsUntilTheLastDelivery(t *testing.T) {
+// exhaustedLimiter never allows a new key.
+type exhaustedLimiter struct{}
+
+func (exhaustedLimiter) Available(string) bool { return false }
+
+func (exhaustedLimiter) Consume(string) {}
+
+func (exhaustedLimiter) Reserve(string, time.Duration) (time.Duration, bool) {
+	return time.Second, false
+}
+
+func TestEveryWaitIsStretchedAndEndsWithTheLastDelivery(t *testing.T) {
 	t.Parallel()
-	withReceiveLimit(t, 3, func(t *testing.T, h *harness) {
+	for name, c := range map[string]struct {
+		arrange func(*harness)
+		reason  string
+	}{
+		"an unknown outcome": {func(h *harness) {
+			h.Handle, h.Config.Recovery = workertest.HandlerFailingWith(errPlain), dedupe.AtMostOnce()
+		}, deadletter.OutcomePending},
+		"unsent outbox messages": {func(h *harness) {
+			h.Handle = workertest.ReplyingHandler
+			h.Config.Dedupe.Sender = outbox.SendFunc(func(context.Context, store.OutboxBatch) error { return errBroken })
+		}, deadletter.OutboxUnsent},
+		"an unusable record": {func(h *harness) {
+			h.Store.SetHooks(func(string, string, store.Record) error { return store.ErrNewerSchema }, nil)
+		}, deadletter.Exhausted},
+		"a fingerprint input that cannot be read": {func(h *harness) {
+			h.Config.FingerprintInput = func(context.Context, *queue.Message) (any, error) {
+				return nil, dedupe.RetryAfter(errBroken, 0)
+			}
+		}, deadletter.Exhausted},
+		"a tenant's rate limit": {func(h *harness) { h.Config.TenantLimiter = exhaustedLimiter{} }, deadletter.Exhausted},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withReceiveLimit(t, 3, func(t *testing.T, h *harness) {
+				c.arrange(h)
+				h.Queue.Send(message("k", `{}`))
+				h.RunWorkerFor(10 * time.Minute)
+				h.WantDeadLetter("m-k", c.reason)
+				if got := h.Queue.EntryByID("m-k").NackDelays; len(got) != 2 || got[0] < 30*time.Second ||
+					got[1] < 2*time.Minute {
+					t.Errorf("got the delays %v, want at least 1 and 4 visibility timeouts", got)
+				}
+			})
+		})
+	}
+}
+
+func TestUnknownOutcomeNeedsAttentionAfterItsLastDelivery(t *testing.T) {
+	t.Parallel()
+	withReceiveLimit(t, 1, func(_ *testing.T, h *harness) {
 		h.Handle, h.Config.Recovery = workertest.HandlerFailingWith(errPlain), dedupe.AtMostOnce()
 		h.Queue.Send(message("k", `{}`))
-		h.RunWorkerFor(time.Hour)
+		h.RunWorkerFor(time.Second)
 		h.wantListedDeadLetter(deadletter.OutcomePending)
-		if got := len(h.EventsFor("m-k")); got != 3 {
-			t.Errorf("got %d deliveries, want 3", got)
-		}
 	})
+}
+
+// Each lookup soon allows a retry, so only the back-off keeps an outage from using up the attempts.
+func TestAttemptWithAnUnknownOutcomeIsFollowedByTheBackoff(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(_ *testing.T, h *harness) {
+		h.UseLookup(workertest.FixedLookup(false, nil))
+		h.Handle = workertest.SingleStepHandler(workertest.HandlerFailingWith(errPlain))
+		h.Config.Backoff = 20 * time.Minute
+		h.Queue.Send(message("k", `{}`))
+		defer h.StartWorker().Stop()
+		elapse(9 * time.Minute)
+		h.WantRuns("k", 1)
+		h.WantState("k", store.StateRetryable)
+	})
+}
+
+// sourceThatWantsIdentities keeps the function that the consumer gives it.
+type sourceThatWantsIdentities struct {
+	queue.Source
+
+	identityOf func(*queue.Message) string
+}
+
+func (s *sourceThatWantsIdentities) Describe() queue.Capabilities {
+	caps := s.Source.Describe()
+	caps.InheritIdentity = func(identityOf func(*queue.Message) string) { s.identityOf = identityOf }
+	return caps
+}
+
+// A redrive changes the message's id. If that id is the key, the operation would run again without the earlier ids.
+func TestSourceLearnsTheIdentityForItsOwnDeadLetters(t *testing.T) {
+	t.Parallel()
+	for _, idIsKey := range []bool{false, true} {
+		inBubble(t, func(t *testing.T, h *harness) {
+			m, source := message("k", `{}`), &sourceThatWantsIdentities{Source: h.Queue}
+			wantKey, wantIDs := "k", []string(nil)
+			if idIsKey {
+				h.Config.Key, m.Identity = consumer.MessageIDAsKey(), `{"message_ids":["first"]}`
+				wantKey, wantIDs = "m-k", []string{"first", "m-k"}
+			}
+			h.Source = source
+			h.NewConsumer()
+			if source.identityOf == nil {
+				t.Fatal("got no call of InheritIdentity, want one")
+			}
+			got := dlqmeta.ParseIdentity(source.identityOf(&m))
+			if got.ID != wantKey || !slices.Equal(got.MessageIDs, wantIDs) {
+				t.Errorf("got %+v, want the key %s and the message ids %v", got, wantKey, wantIDs)
+			}
+		})
+	}
 }
 
 func TestStopOnTheLastDeliveryDeadLettersWithAReason(t *testing.T) {
@@ -162,20 +262,43 @@ func TestDuplicateOfALongJobKeepsItsLastDeliveries(t *testing.T) {
 	})
 }
 
-// sourceWithRaisedLimit learns of a higher limit only in a check after its first.
+// A batch cannot hold a message, so these waits go through the queue, and are stretched like any other.
+func TestBatchNacksWhatAWorkerWouldHold(t *testing.T) {
+	t.Parallel()
+	for name, arrange := range map[string]func(*harness){
+		"an outage": func(h *harness) { h.Handle = workertest.HandlerFailingWith(dedupe.Unavailable(errPlain)) },
+		"a live lease": func(h *harness) {
+			rec := h.abandoned("k", store.Rerun, 1)
+			rec.Lease.LockedUntil = time.Now().Add(time.Minute)
+			h.Store.Put(rec)
+		},
+	} {
+		withReceiveLimit(t, 3, func(t *testing.T, h *harness) {
+			h.Queue.Visibility = 5 * time.Minute
+			arrange(h)
+			h.Queue.Send(message("k", `{"amount":1}`))
+			h.handleAll(t.Context(), h.NewConsumer())
+			if e := h.FirstEvent("m-k"); e.Disposition != queue.Nacked || e.Delay < h.Queue.Visibility {
+				t.Errorf("%s: got %+v, want a nack for a visibility timeout", name, e)
+			}
+		})
+	}
+}
+
+// sourceWithRaisedLimit learns of a higher limit only in a check.
 type sourceWithRaisedLimit struct {
 	queue.Source
 
-	checks *int // Only one goroutine at a time checks, because the test has one message.
+	raised, known atomic.Bool
 }
 
-func (s sourceWithRaisedLimit) Describe() queue.Capabilities {
+func (s *sourceWithRaisedLimit) Describe() queue.Capabilities {
 	caps := s.Source.Describe()
 	caps.Check = func(context.Context) error {
-		*s.checks++
+		s.known.Store(s.raised.Load())
 		return nil
 	}
-	if *s.checks > 1 {
+	if s.known.Load() {
 		caps.MaxReceives = 3
 	}
 	return caps
@@ -185,8 +308,10 @@ func TestRaisedLimitCountsBeforeTheLastDelivery(t *testing.T) {
 	t.Parallel()
 	withReceiveLimit(t, 2, func(t *testing.T, h *harness) {
 		var last []bool
-		h.Source = sourceWithRaisedLimit{h.Queue, new(int)}
+		source := &sourceWithRaisedLimit{Source: h.Queue}
+		h.Source = source
 		h.SetJobHandler(func(ctx context.Context, _ order) error {
+			source.raised.Store(true)
 			last = append(last, consumer.IsLastAttempt(ctx, errPlain))
 			return errPlain
 		})
@@ -194,6 +319,22 @@ func TestRaisedLimitCountsBeforeTheLastDelivery(t *testing.T) {
 		h.RunWorkerFor(time.Hour)
 		if want := []bool{false, false, true}; !slices.Equal(last, want) {
 			t.Errorf("got the last attempts %v, want %v", last, want)
+		}
+	})
+}
+
+func TestRaisedLimitCountsForAMessageThatHasNotRun(t *testing.T) {
+	t.Parallel()
+	withReceiveLimit(t, 1, func(t *testing.T, h *harness) {
+		source := &sourceWithRaisedLimit{Source: h.Queue}
+		h.Source, h.Handle = source, workertest.SlowHandler(10*time.Second)
+		h.Queue.Send(workertest.MessagesInGroup("g", "k", "follower")...)
+		w := h.StartWorker()
+		elapse(time.Second)
+		source.raised.Store(true)
+		w.Stop()
+		if e := h.FirstEvent("m-follower"); e.Disposition != queue.Nacked {
+			t.Errorf("got %+v, want a nack", e)
 		}
 	})
 }

@@ -165,7 +165,8 @@ func TestOperationMovesIntoARouteAndIsRenamedWithoutASecondPayment(t *testing.T)
 }
 
 func TestNewTypeWaitsForTheDeployAndRunsAsNoOtherOperation(t *testing.T) {
-	for _, limit := range []int{5, 100, 0} {
+	// With a limit of 5, the wait before the last delivery is stretched beyond the 30 minutes.
+	for limit, late := range map[int]time.Duration{5: 17 * time.Minute, 100: 0, 0: 0} {
 		inShop(t, func(t *testing.T, s *shop) {
 			s.limit = limit
 			s.ask("mail", "order-17")
@@ -178,7 +179,7 @@ func TestNewTypeWaitsForTheDeployAndRunsAsNoOtherOperation(t *testing.T) {
 			if s.Queue.EntryByID("m-typo-order-17").Deleted {
 				t.Error("the unknown type is gone before it is 30 minutes old")
 			}
-			elapse(2 * time.Second)
+			elapse(2*time.Second + late)
 			letter := s.WantDeadLetter("m-typo-order-17", deadletter.UnknownOperation)
 			if !strings.Contains(letter.Detail, `"typo"`) || strings.Contains(letter.Identity, "refund") {
 				t.Errorf("got %+v, want the type named, and no operation guessed", letter.Settlement)

@@ -88,7 +88,7 @@ func TestOutboxMessageThatFailsHoldsUpTheAck(t *testing.T) {
 		}
 		for i, e := range es[:failures] {
 			if e.Disposition != queue.Nacked || !e.OutboxFailed || e.Err == nil ||
-				e.Delay < 500*time.Millisecond || e.Delay > 8*time.Second<<i || e.Replayed != (i > 0) {
+				e.Delay < 8*time.Second || e.Delay > 9*time.Second<<i || e.Replayed != (i > 0) {
 				t.Errorf("delivery %d: got %+v, want it requeued for its messages", i+1, e)
 			}
 		}

@@ -157,34 +157,6 @@ func TestNoStepBeginsAfterTheTimeout(t *testing.T) {
 	})
 }
 
-func TestOnlyThreeTimeoutsAfterARejectionCostNoAttempts(t *testing.T) {
-	t.Parallel()
-	for _, timeouts := range []int{3, 4} {
-		inBubble(t, func(_ *testing.T, h *harness) {
-			h.Config.Timeout, h.Config.Dedupe.MaxAttempts = time.Minute, 1
-			back := time.Now().Add(time.Hour)
-			h.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
-				switch {
-				case h.RunCount("k")%(1+timeouts) == 1:
-					return "", dedupe.Unavailable(errBroken)
-				case time.Now().Before(back):
-					return hangs(ctx, op, o)
-				}
-				return "done", nil
-			}
-			h.Queue.Send(message("k", `{}`))
-			h.RunWorkerFor(2 * time.Hour)
-			if timeouts > 3 {
-				h.WantRuns("k", 1+timeouts)
-				h.WantDeadLetter("m-k", deadletter.Exhausted)
-				return
-			}
-			h.WantState("k", store.StateCompleted)
-			h.WantQueueEmpty()
-		})
-	}
-}
-
 func TestStopAfterATimeoutDoesNotGiveTheAttemptBack(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(_ *testing.T, h *harness) {

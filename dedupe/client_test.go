@@ -21,7 +21,7 @@ func TestConfigDefaults(t *testing.T) {
 	t.Parallel()
 	want := rules.Rules{
 		Window: 29 * 24 * time.Hour, Lease: time.Minute, MaxClockSkew: 5 * time.Second,
-		MaxAttempts: 25, AttentionAfter: 24 * time.Hour,
+		MaxAttempts: 50, AttentionAfter: 24 * time.Hour,
 	}
 	client, err := dedupe.NewClient(newMapStore(), dedupe.Config{})
 	if err != nil {

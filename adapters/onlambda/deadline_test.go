@@ -199,6 +199,7 @@ func TestAHandlerThatUsesUpItsInvocationUsesUpAnAttempt(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds.fifo", func(t *testing.T, h *harness) {
 		runs, began := h.hangFor("slow"), time.Now()
+		h.change = func(c *consumer.Config) { c.Recovery, c.MaxAttempts = dedupe.SameKey(24*time.Hour), 25 }
 		h.send("slow")
 		h.send(numbered(9)...)
 		h.poll(mapping{})

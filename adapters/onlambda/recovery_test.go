@@ -126,6 +126,7 @@ func TestARedeliveryLooksUpOnceMaxLatencyHasPassed(t *testing.T) {
 			} else {
 				h.before = once("a", errBank)
 			}
+			h.allowReceives("100") // Near the limit, the wait would be stretched.
 			began, resolved := time.Now(), 0
 			h.change = func(c *consumer.Config) {
 				c.Reconciler.Observe = func(context.Context, reconcile.Event) { resolved++ }

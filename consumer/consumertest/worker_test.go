@@ -62,7 +62,7 @@ func TestEveryEndComesWithoutAWait(t *testing.T) {
 	}{
 		"success":     {failing(0, nil), again, `completed 1 "paid"`, nil},
 		"retries":     {failing(3, dedupe.RetryAfter(errProvider, time.Hour)), again, `completed 4 "paid"`, nil},
-		"exhausted":   {failing(always, errProvider), again, "dead-lettered 25 attempts_exhausted", errProvider},
+		"exhausted":   {failing(always, errProvider), again, "dead-lettered 50 attempts_exhausted", errProvider},
 		"declined":    {failing(1, dedupe.Permanent(errProvider)), again, "dead-lettered 1 operation_failed", nil},
 		"outage":      {failing(always, dedupe.Unavailable(errProvider)), again, "still waiting 100 ", errProvider},
 		"nobody asks": {failing(1, errProvider), dedupe.AtMostOnce(), "unknown 1 outcome_pending", errProvider},

@@ -31,6 +31,21 @@ func TestLongLineKeepsHeldMessages(t *testing.T) {
 	}
 }
 
+// A follower on its last delivery becomes a dead letter in place of a nack. It will not return, so nothing waits for it.
+func TestDeadLetteredFollowerHoldsNoLaterMessageBack(t *testing.T) {
+	t.Parallel()
+	for disposition, want := range map[queue.Disposition]bool{queue.Nacked: true, queue.DeadLettered: false} {
+		w, follower := &Worker{}, inGroup("follower")
+		follower.w = w
+		follower.lane = w.laneSet.add(follower)
+		follower.settlement.Disposition = disposition
+		w.recordRequeueLocked(follower)
+		if _, _, early := w.laneSet.nextHead(w.laneSet.add(inGroup("later")), time.Now()); early != want {
+			t.Errorf("follower %v: the later message goes back: got %v, want %v", disposition, early, want)
+		}
+	}
+}
+
 func TestMessageWithoutIDDoesNotJumpTheLine(t *testing.T) {
 	t.Parallel()
 	var o laneSet

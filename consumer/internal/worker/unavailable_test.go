@@ -130,9 +130,10 @@ func TestMemoryLimitCountsAttributes(t *testing.T) {
 	})
 }
 
-func TestPanickingHeadIsDeadLetteredWithinHalfAnHour(t *testing.T) {
+func TestPanickingHeadHoldsItsGroupOnlyUntilItsLastDelivery(t *testing.T) {
 	for _, unavailable := range []int{0, 10} { // They belong to another tenant.
-		inBubble(t, func(t *testing.T, h *harness) {
+		onSharedQueue(t, func(t *testing.T, h *harness) {
+			h.Queue.MaxReceives, h.Queue.Visibility = 5, 30*time.Second
 			h.Config.Dedupe.MaxAttempts = 0
 			h.Config.Tenant = consumer.TenantFunc(func(m *queue.Message) (string, error) { return m.ID[:4], nil })
 			h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -146,7 +147,7 @@ func TestPanickingHeadIsDeadLetteredWithinHalfAnHour(t *testing.T) {
 			defer h.StartWorker().Stop()
 			elapse(time.Second)
 			h.Queue.Send(grouped("g", "broken", "next")...)
-			elapse(30 * time.Minute)
+			elapse(50 * time.Minute)
 			h.WantDeadLetter("m-broken", deadletter.Exhausted)
 			h.WantRuns("next", 1)
 		})

@@ -162,3 +162,27 @@ func TestNoErrorAsksForMoreThanTwelveHours(t *testing.T) {
 		}
 	})
 }
+
+func TestFailureOnTheLastDeliveryExhaustsUnlessTheMessageStays(t *testing.T) {
+	t.Parallel()
+	type options = engine.FinishOptions
+	plain := errors.New("503")
+	for name, c := range map[string]struct {
+		err       error
+		opts      options
+		exhausted bool
+	}{
+		"a plain error":      {plain, options{LastDelivery: true, HoldsInOutage: true}, true},
+		"an outage, held":    {dedupe.Unavailable(plain), options{LastDelivery: true, HoldsInOutage: true}, false},
+		"an outage, a batch": {dedupe.Unavailable(plain), options{LastDelivery: true}, true},
+		"a revoked message":  {plain, options{LastDelivery: true, Revoked: true}, false},
+	} {
+		bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
+			failing := func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return dedupe.Result{}, c.err }
+			rec := dedupetest.RunHandlerWithOptions(t.Context(), claim(t, client, bodyA).Operation, failing, c.opts).Record
+			if got := rec.Attention.Reasons&store.AttentionExhausted != 0; got != c.exhausted {
+				t.Errorf("%s: got exhausted %v, want %v", name, got, c.exhausted)
+			}
+		})
+	}
+}
