@@ -120,7 +120,8 @@ func TestIterationsNamedByIDRejectAChangedList(t *testing.T) {
 		cfg := orderWorker(bank, bank.byIDFromAQuery)
 		cfg.Source = q.Source()
 		cfg.Store = memstore.New()
-		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Hour)
+		cfg.MaxAttempts = 10
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		if err := consumer.Run(ctx, cfg); err != nil {
 			t.Fatal(err)

@@ -36,7 +36,7 @@ func newTwoStepPayouts(bankErr error) *twoStepPayouts {
 	p := &twoStepPayouts{bankErr: bankErr, queue: memqueue.New(memqueue.Config{VisibilityTimeout: 2 * time.Hour})}
 	find := func(context.Context, reconcile.Query) (string, bool, error) { return "", false, errors.ErrUnsupported }
 	p.cfg = consumer.Config{
-		Operation: "payout", Store: memstore.New(), Handler: consumer.JSON(p.handle),
+		Operation: "payout", Store: memstore.New(), Handler: consumer.JSON(p.handle), MaxAttempts: 10,
 		Recovery: reconcile.Lookup(time.Minute, reconcile.Step("reserve", find), reconcile.Step("transfer", find)),
 	}
 	p.cfg.Reconciler.ScanInterval = reconcile.NeverScan

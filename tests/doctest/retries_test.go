@@ -102,7 +102,7 @@ func (s *failingMailServer) wantDelays(t *testing.T, want []backoffRange) {
 func TestDefaultBackoffFollowsTheDocumentedSchedule(t *testing.T) {
 	t.Parallel()
 	server := &failingMailServer{err: errMailTimeout}
-	runMailJobFor(t, retriedMailJob(server.deliver), 3*time.Hour)
+	runMailJobFor(t, retriedMailJob(server.deliver), 7*time.Hour)
 	server.wantDelays(t, documentedBackoff(t))
 }
 
@@ -110,7 +110,7 @@ func TestRetrySettingsChangeTheSchedule(t *testing.T) {
 	t.Parallel()
 	server := &failingMailServer{err: errMailTimeout}
 	cfg := retriedMailJob(server.deliver)
-	cfg.MaxAttempts = 5              // Default 25, including the first attempt.
+	cfg.MaxAttempts = 5              // Default 50, including the first attempt.
 	cfg.Backoff = 30 * time.Second   // The first delay. Default 1 second.
 	cfg.MaxBackoff = 2 * time.Minute // The longest delay. Default 10 minutes.
 	cfg.Timeout = time.Minute        // The limit for one attempt. Default 1 hour.

@@ -56,14 +56,13 @@ func TestUSR23_SourceInheritsTheLoggerUnlessItHasOne(t *testing.T) {
 				h.cloud.access.Logger = slog.New(slog.NewTextHandler(&own, nil))
 				loud, quiet = quiet, loud
 			}
-			h.cloud.maxReceives(5)
-			source, err := adapter.New(h.cloud.sqs, h.cloud.queue, h.cloud.access)
+			source, err := adapter.New(h.cloud.sqs, h.cloud.dead, h.cloud.access) // This queue has no redrive policy.
 			if err != nil {
 				t.Fatal(err)
 			}
 			h.Source, h.cloud = source, nil
 			h.RunWorkerFor(time.Second)
-			const warning = "max_receive_count=5"
+			const warning = "the queue has no dead-letter queue"
 			if strings.Count(loud.String(), warning) != 1 || strings.Contains(quiet.String(), warning) {
 				t.Errorf("own logger %v: got %q and %q, want one warning in the first", hasOwn, loud, quiet)
 			}

@@ -108,12 +108,12 @@ func (s *shop) refund(ctx context.Context, op *dedupe.Operation, _ any) (string,
 
 func (s *shop) work() {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), 3*time.Hour)
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
 	cfg := s.cfg
 	config := consumer.Config{
 		Operation: "refund", Store: s.records, Handler: consumer.JSON(s.refund), Recovery: dedupe.AtMostOnce(),
-		Logger: slog.New(slog.DiscardHandler),
+		MaxAttempts: 3, Logger: slog.New(slog.DiscardHandler),
 	}
 	config.Source = examplesource.New(cfg)
 	config.Dedupe.Sender = examplesource.Sender{Client: cfg.Client}
