@@ -141,7 +141,8 @@ func TestEveryWaitIsStretchedAndEndsWithTheLastDelivery(t *testing.T) {
 		}, deadletter.OutcomePending},
 		"unsent outbox messages": {func(h *harness) {
 			h.Handle = workertest.ReplyingHandler
-			h.Config.Dedupe.Sender = outbox.SendFunc(func(context.Context, store.OutboxBatch) error { return errBroken })
+			send := func(context.Context, store.OutboxBatch) error { return errBroken }
+			h.Config.Dedupe.Sender = outbox.SendFunc(send)
 		}, deadletter.OutboxUnsent},
 		"an unusable record": {func(h *harness) {
 			h.Store.SetHooks(func(string, string, store.Record) error { return store.ErrNewerSchema }, nil)
@@ -151,7 +152,9 @@ func TestEveryWaitIsStretchedAndEndsWithTheLastDelivery(t *testing.T) {
 				return nil, dedupe.RetryAfter(errBroken, 0)
 			}
 		}, deadletter.Exhausted},
-		"a tenant's rate limit": {func(h *harness) { h.Config.TenantLimiter = exhaustedLimiter{} }, deadletter.Exhausted},
+		"a tenant's rate limit": {func(h *harness) {
+			h.Config.TenantLimiter = exhaustedLimiter{}
+		}, deadletter.Exhausted},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withReceiveLimit(t, 3, func(t *testing.T, h *harness) {

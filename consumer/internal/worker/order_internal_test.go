@@ -31,7 +31,7 @@ func TestLongLineKeepsHeldMessages(t *testing.T) {
 	}
 }
 
-// A follower on its last delivery becomes a dead letter in place of a nack. It will not return, so nothing waits for it.
+// A follower on its last delivery is dead-lettered in place of a nack, so it will not return.
 func TestDeadLetteredFollowerHoldsNoLaterMessageBack(t *testing.T) {
 	t.Parallel()
 	for disposition, want := range map[queue.Disposition]bool{queue.Nacked: true, queue.DeadLettered: false} {

@@ -179,7 +179,8 @@ func TestFailureOnTheLastDeliveryExhaustsUnlessTheMessageStays(t *testing.T) {
 	} {
 		bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
 			failing := func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return dedupe.Result{}, c.err }
-			rec := dedupetest.RunHandlerWithOptions(t.Context(), claim(t, client, bodyA).Operation, failing, c.opts).Record
+			op := claim(t, client, bodyA).Operation
+			rec := dedupetest.RunHandlerWithOptions(t.Context(), op, failing, c.opts).Record
 			if got := rec.Attention.Reasons&store.AttentionExhausted != 0; got != c.exhausted {
 				t.Errorf("%s: got exhausted %v, want %v", name, got, c.exhausted)
 			}
