@@ -20,7 +20,7 @@ func classifyLowBalance(r provider.Response) provider.Classification {
 	if body.Code != "BALANCE_TOO_LOW" {
 		return nil // Classify your provider's other codes here.
 	}
-	return func(err error) error { return dedupe.RetryAfter(dedupe.RetryWithNewKey(err), 3*time.Hour) }
+	return func(err error) error { return dedupe.RetryAfter(dedupe.RetryWithNewKey(err), 90*time.Minute) }
 }
 
 func TestPaymentOutlastsAWeekendWithoutFundsAtABankThatReplaysDeclines(t *testing.T) {
