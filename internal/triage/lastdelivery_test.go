@@ -104,8 +104,8 @@ func (b backlog) previewExhausted(identity dlqmeta.RecordIdentity) triage.DeadLe
 
 func TestDeadLetterWithoutAHistoryIsJudgedByItsRecord(t *testing.T) {
 	t.Parallel()
-	timeOutUnderSameKey := func(b backlog, id string) {
-		b.attempt(job(id), dedupe.SameKey(time.Hour), failsInStep(errDown))
+	timeOutUnder := func(recovery dedupe.Recovery) func(backlog, string) {
+		return func(b backlog, id string) { b.attempt(job(id), recovery, failsInStep(errDown)) }
 	}
 	for name, c := range map[string]struct {
 		arrange func(backlog, string)
@@ -114,8 +114,9 @@ func TestDeadLetterWithoutAHistoryIsJudgedByItsRecord(t *testing.T) {
 		says    string
 	}{
 		"absent":      {stayQueued, triage.RedriveRuns, false, "no record"},
-		"retryable":   {timeOutUnderSameKey, triage.RedriveRuns, true, "may have taken effect"},
-		"in progress": {backlog.crash, triage.RedriveDuplicate, true, "may have taken effect"},
+		"retryable":   {timeOutUnder(dedupe.AtLeastOnce()), triage.RedriveRuns, true, "may have taken effect"},
+		"same key":    {timeOutUnder(dedupe.SameKey(time.Hour)), triage.RedriveRuns, false, "with the same key"},
+		"in progress": {backlog.crash, triage.RedriveDuplicate, false, "may have taken effect"}, // A lookup follows.
 		"unknown":     {backlog.timeOut, triage.RedriveBlocked, true, "ask the provider"},
 		"completed":   {backlog.pay, triage.RedriveDuplicate, false, "it is completed"},
 	} {
