@@ -288,6 +288,23 @@ func TestBatchNacksWhatAWorkerWouldHold(t *testing.T) {
 	}
 }
 
+// The job may only have shared its process with one that kills it.
+func TestJobThatHasCrashedTwiceStillRunsOnItsLastDelivery(t *testing.T) {
+	t.Parallel()
+	withReceiveLimit(t, 2, func(_ *testing.T, h *harness) {
+		h.Handle = workertest.HandlerFailingWith(errPlain)
+		h.Queue.Send(message("k", `{}`))
+		h.RunWorkerFor(time.Second)
+		crashed := h.Store.PeekRecord(keyOf("k"))
+		crashed.State, crashed.ReasonCode = store.StateInProgress, store.ReasonCrashed
+		h.Store.Put(crashed)
+
+		h.Handle = workertest.SlowHandler(time.Second)
+		h.RunWorkerFor(5 * time.Minute)
+		h.WantState("k", store.StateCompleted)
+	})
+}
+
 // sourceWithRaisedLimit learns of a higher limit only in a check.
 type sourceWithRaisedLimit struct {
 	queue.Source
