@@ -13,6 +13,7 @@ import (
 )
 
 // Purge deletes the expired records of one page, with two statements. A key that was claimed again keeps its record.
+// A record must have expired by the database's clock too, because the caller's may be fast.
 // A whole purge reads every row, so prefer [Store.Sweep] for routine work.
 func (s *Store) Purge(ctx context.Context, p store.PurgeRequest) (store.PurgeResult, error) {
 	if p.ExpiredBy.IsZero() {
@@ -20,7 +21,7 @@ func (s *Store) Purge(ctx context.Context, p store.PurgeRequest) (store.PurgeRes
 	}
 	found, err := s.readPage(ctx, pageQuery{
 		afterID: p.Cursor, limit: p.Limit, args: []any{p.ExpiredBy},
-		selectExpr: `CASE WHEN expires_at <= $4 THEN record - 'result' END`,
+		selectExpr: `CASE WHEN expires_at <= least($4, now()) THEN record - 'result' END`,
 	})
 	done := store.PurgeResult{NextCursor: found.NextCursor, Scanned: found.Scanned, Deleted: len(found.Records)}
 	if err == nil && !p.DryRun {
@@ -51,7 +52,7 @@ func (s *Store) Strip(ctx context.Context, rec store.Record) (done bool, err err
 
 const deleteUnchangedSQL = `WITH deleted AS (
 	DELETE FROM claimonce_records r USING unnest($1::bytea[], $2::text[]) AS seen (id, revision)
-	WHERE r.id = seen.id AND record ->> 'revision' = seen.revision AND expires_at <= $3 RETURNING 1
+	WHERE r.id = seen.id AND record ->> 'revision' = seen.revision AND expires_at <= least($3, now()) RETURNING 1
 ) SELECT count(*) FROM deleted`
 
 func (s *Store) remove(ctx context.Context, p store.PurgeRequest, records ...store.Record) (deleted int, err error) {

@@ -67,6 +67,9 @@ func (s *Store) Check(ctx context.Context) error {
 	if err == nil {
 		err = s.table.Check(ctx, schema())
 	}
+	if err == nil { // The first claim must know the database's clock.
+		_, err = s.runRecordQuery(ctx, s.pool, selectRecord, []byte{})
+	}
 	if err != nil && !errors.Is(err, store.ErrMisconfigured) {
 		err = fmt.Errorf("%w; check that the server runs and can be reached, and the URL's host, port and sslmode", err)
 	}

@@ -271,6 +271,41 @@ func TestSweepDeletesOnlyExpiredRecords(t *testing.T) {
 	}
 }
 
+// withFastMachine returns a new process's store. The database has the true time, and this machine is a week ahead.
+// The record of key has six days left.
+func withFastMachine(t *testing.T) *postgres.Store {
+	t.Helper()
+	b := newBank(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.RuntimeParams["search_path"] += ",pg_catalog" })
+	b.put(t, store.Record{Key: key, State: store.StateCompleted, ExpiresAt: time.Now().AddDate(0, 0, -1)})
+	for _, f := range []string{"now()", "clock_timestamp()"} {
+		pgtest.MustExec(t, b.pool,
+			`CREATE FUNCTION `+f+` RETURNS timestamptz RETURN pg_catalog.`+f+` - interval '1 week'`)
+	}
+	b.pool.Reset() // Prepared statements would keep the old functions.
+	return postgres.New(b.pool)
+}
+
+func TestPurgeDeletesNothingEarlyIfThisMachinesClockIsFast(t *testing.T) {
+	t.Parallel()
+	s := withFastMachine(t)
+	for _, dryRun := range []bool{true, false} {
+		page, err := s.Purge(t.Context(), store.PurgeRequest{ExpiredBy: time.Now(), DryRun: dryRun})
+		if page.Deleted != 0 || err != nil {
+			t.Errorf("dry run %t: got %d deleted and error %v, want 0", dryRun, page.Deleted, err)
+		}
+	}
+}
+
+// Otherwise a worker's first claim would take a live record for an expired one.
+func TestCheckReadsTheDatabasesClock(t *testing.T) {
+	t.Parallel()
+	s := withFastMachine(t)
+	wantErr(t, s.Check(t.Context()), nil)
+	if ahead, known := s.Describe().ClockSkew(); !known || ahead < 6*24*time.Hour {
+		t.Errorf("got a skew of %v (known: %t), want a week", ahead, known)
+	}
+}
+
 func TestSweepDeletesNothingEarlyIfTheDatabasesClockIsFast(t *testing.T) {
 	t.Parallel()
 	b := newBank(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.RuntimeParams["search_path"] += ",pg_catalog" })

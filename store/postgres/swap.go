@@ -77,12 +77,14 @@ func (s *Store) awaitReplicated(ctx context.Context, a recordQueryResult, err er
 // worker follows it with another write. If it waited, the worker could not learn the current revision while the standby
 // is down, and so could not write its outcome.
 func isOwnEarlierWrite(stored, next store.Record) bool {
-	// A claim must wait, because a claim that finds its own Lease.Owner stored lets the handler run.
-	// A write that starts a step (a call to the provider) is no claim, except under consumer.Call. That handler is a
-	// single step, which the claim itself starts.
-	started := slices.ContainsFunc(next.Steps, func(step store.Step) bool { return step.State == store.StepStarted })
-	isClaim := next.State == store.StateInProgress && next.Lease.HeartbeatAt.Equal(next.Lease.ClaimedAt) &&
-		(!started || next.Recovery.HandlerKind == store.HandlerCall)
+	// A claim must wait, because a claim that finds its own Lease.Owner stored lets the handler run. Three kinds of
+	// write are no claim: an outcome, a later heartbeat of the stored claim, and the start of a step. The exception is
+	// the only step of a consumer.Call, which the claim itself starts.
+	renews := next.Lease.ClaimedAt.Equal(stored.Lease.ClaimedAt) &&
+		next.Lease.HeartbeatAt.After(stored.Lease.HeartbeatAt)
+	startsStep := next.Recovery.HandlerKind != store.HandlerCall &&
+		slices.ContainsFunc(next.Steps, func(step store.Step) bool { return step.State == store.StepStarted })
+	isClaim := next.State == store.StateInProgress && !renews && !startsStep
 	return !isClaim && stored.State == store.StateInProgress &&
 		stored.Lease.Owner == next.Lease.Owner && stored.Revision != next.Revision
 }

@@ -11,13 +11,23 @@ import (
 // A claim that meets its own token lets the handler run, so the standby must have that record.
 func TestConflictOfEveryClaimWaitsForTheStandby(t *testing.T) {
 	t.Parallel()
+	now := time.Now()
 	for _, kind := range []store.HandlerKind{store.HandlerSteps, store.HandlerCall} {
 		claim := rules.Claim{Owner: "own", Mode: store.RerunUnlessStarted, HandlerKind: kind}
-		next := *rules.Rules{Lease: time.Minute}.Apply(&store.Record{}, claim, time.Now()).Next
-		stored := next
-		stored.Revision = "another"
-		if isOwnEarlierWrite(stored, next) {
-			t.Errorf("handler %s: the conflict is returned without a confirmation", kind)
+		for _, gap := range []time.Duration{0, time.Hour} {
+			r := rules.Rules{Lease: time.Minute, ClockGap: gap}
+			stored := *r.Apply(&store.Record{}, claim, now).Next
+			stored.Revision = "another"
+			for _, later := range []time.Duration{0, time.Second} { // The claim is sent again, or decided again.
+				if isOwnEarlierWrite(stored, *r.Apply(&store.Record{}, claim, now.Add(later)).Next) {
+					t.Errorf("handler %s, gap %v, %v later: the conflict needs no confirmation", kind, gap, later)
+				}
+			}
+			renewed := *r.Apply(&stored, rules.RenewLease{Owner: "own"}, now.Add(time.Second)).Next
+			renewed.Revision = "renewed"
+			if !isOwnEarlierWrite(stored, renewed) {
+				t.Errorf("handler %s, gap %v: a renewal's conflict waits for the standby", kind, gap)
+			}
 		}
 	}
 }
