@@ -100,7 +100,7 @@ func (j *deliveryJob) logFailedAttempt(attempt int, r *engine.RunResult, settlem
 	}
 	j.errorText = j.route.engine.LoggableError(r.HandlerErr)
 	level, text := slog.LevelWarn, "handler failed"
-	args := []any{"err", j.errorText, "attempt", attempt, "next", describeNextAction(r, settlement)}
+	args := []any{"err", j.errorText, "attempt", attempt, "next", j.describeNextAction(r, settlement)}
 	args = append(args, retryAttr(settlement))
 	if r.RetryAfter > 0 {
 		args = append(args, "retry_after", r.RetryAfter)
@@ -122,20 +122,25 @@ func retryAttr(settlement queue.Settlement) slog.Attr {
 }
 
 // describeNextAction says what happens to a message after a failed attempt.
-func describeNextAction(r *engine.RunResult, settlement queue.Settlement) string {
+func (j *deliveryJob) describeNextAction(r *engine.RunResult, settlement queue.Settlement) string {
+	isLast := j.ReceiveBudget().IsLast()
 	switch {
 	case settlement.Disposition == queue.Acked:
 		return "ack"
 	case settlement.Disposition == queue.DeadLettered:
 		return "dead letter"
+	case isLast && (settlement.Disposition == queue.Nacked || settlement.Disposition == queue.Abandoned):
+		return "dead letter" // A stop's nack becomes one, and the queue moves an abandoned message.
 	case settlement.Disposition == queue.Abandoned:
 		return "redelivery"
 	case r.State == store.StateUnknown:
 		return "check whether the outcome is resolved"
 	case settlement.Disposition == queue.Nacked:
 		return "retry"
-	}
 	// The message is not settled: the worker keeps it in memory.
+	case isLast:
+		return "retry when the outage ends, or dead letter if the worker stops or pauses"
+	}
 	return "retry when the outage ends"
 }
 

@@ -105,9 +105,11 @@ func TestUnavailableOnTheLastDelivery(t *testing.T) {
 		})
 		h.Queue.Send(message("k", `{}`))
 	}
-	withReceiveLimit(t, 1, func(_ *testing.T, h *harness) {
+	withReceiveLimit(t, 1, func(t *testing.T, h *harness) {
+		log := h.logged()
 		downFor(h, 10*time.Minute)
 		h.RunWorkerFor(15 * time.Minute)
+		wantLines(t, log, `next=".*or dead letter if the worker stops`, h.RunCount("k")-1)
 		h.wantNotices(0)
 		h.WantState("k", store.StateCompleted)
 	})

@@ -100,7 +100,15 @@ func (s *Scheduler) moveToQueuedPool(e *Entry) {
 //   - The entry should be parked. Either it is, or it did not fit and must keep the worker from receiving more.
 func (s *Scheduler) releaseReceiveCapacity(e *Entry) {
 	neededNext := e.state == Settling && len(e.lane.entries) > 1
-	if s.cfg.SharedQueue && !neededNext && !s.shouldPark(e) {
+	if !s.cfg.SharedQueue || neededNext || s.shouldPark(e) {
+		return
+	}
+	// On its last receives, a duplicate waits here for as long as another worker runs its job. Many idle entries would
+	// stop the worker from receiving, so it is parked if there is space.
+	mayWaitLong := e.state == Delayed && s.receiveBudget(e).NearLimit()
+	if mayWaitLong && (e.pool == poolParked || !s.isParkedPoolFull()) {
+		s.setPool(e, poolParked)
+	} else {
 		s.setPool(e, poolIdle)
 	}
 }

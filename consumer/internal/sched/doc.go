@@ -79,7 +79,8 @@
 // The state says what an entry does. Its pool says whether it keeps the worker from receiving:
 //
 //	active  It takes capacity. Every entry begins here. Only these count fully against [Scheduler.ReceiveCapacity].
-//	parked  It or its lane's head was throttled. It takes no capacity, until it ends, is evicted or has run for 30 s.
+//	parked  It or its lane's head was throttled, or it is Delayed on its last receives. It takes no capacity, until it
+//	        ends, is evicted or has run for 30 s.
 //	queued  It is Blocked behind its lane's head, not in a ready queue. It takes no capacity, so that one long FIFO
 //	        group cannot keep the worker from receiving others. It becomes active when it is the head.
 //	idle    Its job has returned, and it is Settling or briefly Delayed. The worker may receive another without
