@@ -254,7 +254,8 @@ func TestDuplicateOfALongJobKeepsItsLastDeliveries(t *testing.T) {
 		h.Handle = workertest.SlowHandler(20 * time.Minute)
 		h.Queue.Send(message("k", `{}`))
 		first := h.NewConsumer()
-		go h.handleAll(t.Context(), first)
+		original, _, _ := h.Queue.TakeVisible(1)
+		go func() { _, _ = first.HandleBatch(t.Context(), original) }() // The duplicate's ack shows its success.
 		elapse(time.Second)
 		duplicate := message("k", `{}`)
 		duplicate.ID = "duplicate"

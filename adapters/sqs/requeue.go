@@ -84,7 +84,7 @@ func (s *Source) deadLetterIfLast(ctx context.Context, d *delivery) error {
 	}
 	_ = s.rereadRedrivePolicy(ctx) // After an error, the last known limit applies.
 	if !s.receiveBudget(d).IsLast() || d.hasVisibilityExpired() || d.lockVisibility(ctx) != nil {
-		return nil //nolint:nilerr // The delivery has ended already.
+		return nil
 	}
 	state := stateHeld
 	defer func() { d.unlockVisibility(state) }()

@@ -30,9 +30,11 @@ func TestRecordOutlivesTheLongestKeyTTL(t *testing.T) {
 		"resolved by an operator":    {rules.Resolve{To: store.StateCompleted, Operator: "ann"}},
 		"terminated by an operator":  {rules.Resolve{To: store.StateTerminated, Operator: "ann"}},
 		"resolved by a reconciler": {
-			start, rules.BeginReconcile{Token: "rec", Lease: time.Minute},
+			start,
+			rules.BeginReconcile{Token: "rec", Lease: time.Minute},
 			rules.Resolve{Token: "rec", To: store.StateRetryable, StepTookEffect: true},
-			claim, rules.Complete{Owner: "own"},
+			claim,
+			rules.Complete{Owner: "own"},
 		},
 	}
 	for _, worker := range []rules.Rules{sameKey, perStep} {
