@@ -59,6 +59,27 @@ func TestFIFOLostReceiveIsRepeated(t *testing.T) {
 	})
 }
 
+// A message that is received behind a failing one loses a receive with it.
+func TestFIFOQueueWithFewReceivesIsReadOneMessageAtATime(t *testing.T) {
+	for limit, want := range map[int]int{1: 1, 10: 1, 11: 3} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newFIFOHarness(t, nil)
+			h.setReceiveLimit(limit)
+			h.sendTo("a", "a0", "a1", "a2")
+			if _, err := h.openChecked().Receive(t.Context(), 10); err != nil {
+				t.Fatal(err)
+			}
+			received := 0
+			for _, m := range h.inFIFO() {
+				received += m.ReceiveCount
+			}
+			if received != want {
+				t.Errorf("limit %d: got %d receives in the group, want %d", limit, received, want)
+			}
+		})
+	}
+}
+
 // Two polls are two receives: with one id the second would get what the first got.
 func TestFIFOEachPollHasItsOwnAttempt(t *testing.T) {
 	inFIFO(t, func(t *testing.T, h *harness) {

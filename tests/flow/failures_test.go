@@ -61,6 +61,7 @@ func TestNewWorkKeepsItsTurnsWhenFailuresEndTogether(t *testing.T) {
 }
 
 // The flow control slows failing retries down, but they must still use up their attempts.
+// The waits between 50 attempts add up to about five hours, and at most to seven.
 func TestFailingMessagesEndAsDeadLetters(t *testing.T) {
 	t.Parallel()
 	inCase(t, "500 messages that always fail", harnessConfig{heavy: true}, func(w *harness) {
@@ -70,7 +71,7 @@ func TestFailingMessagesEndAsDeadLetters(t *testing.T) {
 		for w.deadLetters() < 500 && w.now() < 12*time.Hour {
 			time.Sleep(time.Minute)
 		}
-		w.atMost("hours until all are dead letters", w.now().Hours(), 3)
+		w.atMost("hours until all are dead letters", w.now().Hours(), 7)
 	})
 }
 

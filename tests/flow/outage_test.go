@@ -137,36 +137,52 @@ func TestDeploysInAnOutageMakeNoDeadLetter(t *testing.T) {
 	})
 }
 
-// Only three timeouts after each unavailable error are free.
-// Any other costs a receive, so five would dead-letter the message.
-// Random timeouts would now and then do that, so each message has a fixed series of responses.
-func TestTimeoutsWithinAnOutageMakeNoDeadLetter(t *testing.T) {
+// A timeout costs a receive even between unavailable errors, and five receives are sure to last only 42 minutes.
+// Each message has a fixed series of responses.
+func TestTimeoutsWithinAnOutageCostReceives(t *testing.T) {
 	t.Parallel()
-	const title = "outage of an hour in which one call in five times out, 5 receives"
-	inCase(t, title, harnessConfig{maxReceives: 5}, func(w *harness) {
-		calls := map[int]int{}
-		w.providerErr = func(j job) error {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			calls[j.N]++
-			timesOut := (j.N+calls[j.N])%5 == 0
-			// The worst cases: the first unavailable error on one of the five receives, and then every fourth call.
-			if j.N < 5 {
-				timesOut = calls[j.N] <= j.N || (calls[j.N]-j.N)%4 != 1
+	for _, c := range []struct {
+		minutes, receives int
+		outlasted         bool
+		backlogMinutes    float64 // the longest wait, and a margin
+	}{{40, 5, true, 37}, {60, 100, true, 12}, {60, 5, false, 0}} {
+		const n = 100
+		title := fmt.Sprintf("outage of %d minutes in which one call in five times out, %d receives",
+			c.minutes, c.receives)
+		s := ordinaryQueue(c.receives)
+		s.heavy = c.receives > 5 || !c.outlasted
+		inCase(t, title, s, func(w *harness) {
+			lasts := time.Duration(c.minutes) * time.Minute
+			w.downWithTimeoutsUntil(lasts)
+			w.add(n, payment, "away")
+			w.start(1, consumer.Config{})
+			w.awaitEmptyQueue()
+			if !c.outlasted {
+				w.note("dead letters of 100", float64(w.deadLetters()))
+				w.atMost("dead letters without a key or a reason", float64(w.silentDeadLetters()), 0)
+				return
 			}
-			switch {
-			case w.now() >= time.Hour:
-				return nil
-			case timesOut:
-				return errTimeout
-			}
-			return errUnavailable
+			w.atMost("minutes for the backlog", (w.paidAt("away", n, 0) - lasts).Minutes(), c.backlogMinutes)
+			w.atMost("dead letters", float64(w.deadLetters()), 0)
+		})
+	}
+}
+
+// downWithTimeoutsUntil makes each fifth call of a job time out, and the others unavailable.
+func (h *harness) downWithTimeoutsUntil(end time.Duration) {
+	calls := map[int]int{}
+	h.providerErr = func(j job) error {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		calls[j.N]++
+		switch {
+		case h.now() >= end:
+			return nil
+		case (j.N+calls[j.N])%5 == 0:
+			return errTimeout
 		}
-		w.add(100, payment, "away")
-		w.start(1, consumer.Config{})
-		w.atMost("minutes for the backlog", (w.paidAt("away", 100, 2*time.Hour) - time.Hour).Minutes(), 15)
-		w.atMost("dead letters", float64(w.deadLetters()), 0)
-	})
+		return errUnavailable
+	}
 }
 
 // An invocation holds nothing, so each unavailable error costs a receive.

@@ -135,6 +135,6 @@ func TestOneUnavailableErrorDoesNotLiftTheLimitOfAttempts(t *testing.T) {
 		w.add(1, payment, "webhook")
 		w.start(1, consumer.Config{Recovery: dedupe.AtLeastOnce(), Dedupe: dedupe.Config{MaxAttempts: 3}})
 		time.Sleep(12 * time.Hour)
-		w.atMost("calls", float64(w.count(&w.calls)), 10)
+		w.atMost("calls", float64(w.count(&w.calls)), 1+3)
 	})
 }

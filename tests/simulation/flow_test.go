@@ -14,6 +14,7 @@ var mixes = flag.Uint64("mixes", basetest.UsualOrExhaustive[uint64](4, 200),
 	"how many mixes of troubled scopes or processes")
 
 // Whatever is unavailable, the promises F1 to F7 and F9 of docs/guarantees.md hold. promises_test.go checks each.
+// deadletters_test.go checks when a message may become a dead letter, and what that must say.
 func TestFlow(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -47,7 +48,7 @@ func play(t *testing.T, seed uint64, p plan) {
 			m.meetUnhealthyWorker()
 		case unknownOutcomes:
 			m.meetUnknownOutcomes()
-		case mixedErrors:
+		case mixedErrors, plainErrors:
 			m.meetMixedErrors()
 		default:
 			m.meetThrottledStore()
@@ -56,7 +57,7 @@ func play(t *testing.T, seed uint64, p plan) {
 		}
 		m.checkF5LongOutagesAreListed()
 		m.checkF4WorkResumes()
-		m.checkF2NothingIsSpent()
+		m.checkDeadLetters()
 		if m.badInAll() == 0 && m.incident != unknownOutcomes { // Otherwise some messages stay.
 			<-time.After(slack) // A scope is healthy again once its last unavailable message is acked.
 			m.workWithoutTrouble()
@@ -124,6 +125,7 @@ func (m *mix) sufferTroubles() {
 // await reports whether done became true in time. It calls done under the mix's lock.
 func (m *mix) await(end time.Time, done func() bool) (ok bool) {
 	for {
+		m.noteDeadLettersOfLastPolls()
 		m.locked(func() { ok = done() })
 		if ok || !time.Now().Before(end) {
 			return ok
@@ -201,7 +203,8 @@ func pick[T any](c chances, from ...T) T { return from[c.IntN(len(from))] }
 func newPlan(seed uint64) plan {
 	c := newDice(seed).about("the plan")
 	p := plan{
-		over: []string{"", overFIFO, overKafka, ""}[seed%4], receives: pick(c, 5, 100), heavy: c.one(3),
+		over: []string{"", overFIFO, overKafka, ""}[seed%4], receives: pick(c, 1, 3, 5, 10, 100),
+		heavy:     c.one(3),
 		processes: pick(c, 1, 1, 2, 3), workers: pick(c, 1, 4, 16, 64), maxPartial: pick(c, 0, 0, 0, 5),
 		work: pick(c, 50*time.Millisecond, 2*time.Second), lead: pick(c, 0, c.upTo(3*time.Second)),
 		lasts: pick(c, 30*time.Second, 2*time.Minute, 6*time.Minute), restarts: pick(c, 0, 0, 1, 2),

@@ -21,9 +21,14 @@ const (
 	unknownOutcomes incident = "unknown outcomes"
 	// The bank is down, but only some of its errors say so.
 	mixedErrors incident = "outages and other errors"
+	// The bank is down, and none of its errors says so. They are 60 % 503s, 20 % resets and 20 % timeouts.
+	plainErrors incident = "503s, resets and timeouts"
 )
 
-const slowWrite = 500 * time.Millisecond
+const (
+	slowWrite   = 500 * time.Millisecond
+	bankTimeout = 30 * time.Second
+)
 
 // delay is what the fault adds to a call to the bank.
 func (f workerFault) delay() time.Duration {
@@ -32,7 +37,8 @@ func (f workerFault) delay() time.Duration {
 
 // withIncident keeps the broker, the settings and the backlogs of a plan, and replaces what goes wrong.
 func (p plan) withIncident(c chances) plan {
-	p.incident = pick(c, unhealthyWorker, unhealthyWorker, unhealthyWorker, unknownOutcomes, mixedErrors)
+	p.incident = pick(c,
+		unhealthyWorker, unhealthyWorker, unhealthyWorker, unknownOutcomes, mixedErrors, plainErrors, plainErrors)
 	p.writeRate, p.storeDown, p.restarts = 0, 0, 0
 	p.lasts = min(p.lasts, 20*time.Minute)
 	p.steady = c.one(3)
@@ -43,12 +49,14 @@ func (p plan) withIncident(c chances) plan {
 	case unhealthyWorker:
 		p.fault = pickFault(c)
 		p.processes = pick(c, 2, 3)
-		p.receives = pick(c, 5, 100, 100, 100)
+		p.receives = pick(c, p.receives, 100, 100)
 		p.outageFirst = c.one(4)
 		p.restarts = c.IntN(2)
 	case unknownOutcomes:
 		p.timingOut = 1 + c.IntN(p.processes)
-	case mixedErrors:
+	case mixedErrors, plainErrors:
+		p.lasts = pick(c, 40*time.Second, p.lasts, 30*time.Minute)
+		p.restarts = c.IntN(3)
 	}
 	return p
 }
@@ -119,33 +127,60 @@ func (m *mix) meetUnknownOutcomes() {
 func (m *mix) meetMixedErrors() {
 	m.locked(func() { m.troubled = true })
 	m.sendBacklogs()
-	<-time.After(m.lasts)
+	part := m.lasts / time.Duration(m.restarts+1)
+	for range m.restarts {
+		<-time.After(part)
+		m.restart(m.IntN(m.processes))
+	}
+	<-time.After(part)
 }
 
-// bankFails reports whether a transfer ends with an error other than "unavailable".
-func (m *mix) bankFails(p *member, o *mixPayout, attempt int) bool {
-	const mostFailures = 2 // More would be a reason for a dead letter, with a receive limit of 5.
+func (p plan) hasFailingBank() bool { return p.incident == mixedErrors || p.incident == plainErrors }
+
+// bankFails reports whether a transfer ends with an error other than "unavailable", and how long that takes.
+func (m *mix) bankFails(p *member, o *mixPayout, attempt int, key string) (takes time.Duration, fails bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	o.calls++
 	m.checkF2AttemptsAreCountedLocked(o, attempt)
 	if o.unknown {
 		m.complainLocked("%s reaches the bank again, although its outcome is unknown", o.Key)
 	}
-	switch {
-	case p.timesOut:
+	if o.paidUnder != "" && o.paidUnder != key {
+		m.complainLocked("%s is paid twice, because its key has changed from %s to %s", o.Key, o.paidUnder, key)
+	}
+	if p.timesOut {
 		o.unknown = true
 		o.scope.unpaid--
 		m.checkF9UnknownOutcomesAreFewLocked(p)
-	case m.incident != mixedErrors, !m.troubled, o.scope.luck.one(3):
-		return false
-	case o.freeErrors > 0:
-		o.freeErrors--
-	case o.failures < mostFailures:
-		o.failures++
-	default:
-		return false
+		return 0, true
 	}
-	return true
+	if !m.hasFailingBank() || !m.troubled || m.incident == mixedErrors && !o.scope.luck.one(3) {
+		return 0, false
+	}
+	o.failures++
+	o.failedAt = time.Now()
+	percentile := o.scope.luck.IntN(100)
+	if percentile >= 60 && o.scope.luck.one(5) { // A reset or a timeout can hide a payment.
+		o.paidUnder = key
+	}
+	if percentile >= 80 {
+		return bankTimeout, true
+	}
+	return 0, true
+}
+
+// awaitFailure waits for an error of the bank. If a stop comes first, the attempt does not count.
+func (m *mix) awaitFailure(ctx context.Context, o *mixPayout, takes time.Duration) error {
+	select {
+	case <-time.After(takes):
+	case <-ctx.Done():
+	}
+	if ctx.Err() != nil {
+		m.locked(func() { o.interrupted++ })
+		return ctx.Err()
+	}
+	return errPlain
 }
 
 func (m *mix) faultOf(p *member) (f workerFault) {

@@ -42,6 +42,7 @@ type mix struct {
 	groups                         map[string][]*mixPayout // the unpaid ones, in order
 	healthy, troubled, storeIsDown bool
 	writes                         *bucket // nil if the store is not throttled
+	canceledReceives               int     // by a stop, or by a worker whose store is down
 	complained                     map[string]bool
 }
 
@@ -77,11 +78,17 @@ type mixPayout struct {
 	holders   int  // its deliveries that no worker has settled yet
 	offloaded int  // its deliveries that a busy worker may have passed on
 
-	unknown    bool // Only an operator can end it.
-	failures   int  // its errors that must have cost an attempt
-	freeErrors int  // how many more errors of this delivery must cost none
+	unknown     bool   // Only an operator can end it.
+	calls       int    // to the bank
+	failures    int    // its errors other than "unavailable"
+	interrupted int    // those of them whose context had ended
+	paidUnder   string // the key of a payment whose response was an error
+
+	receives   int
+	deadLetter bool
 
 	sentAt, receivedAt time.Time
+	failedAt           time.Time // when the last of its failures began
 	excusedAt          time.Time // when a limit of F7 last let it stay
 
 	firstUnavailable, lastUnavailable time.Time // by the bank
@@ -97,6 +104,7 @@ type member struct {
 	partial map[*mixPayout]bool // the held payouts for which the bank was unavailable to this process
 	budgets map[*scope]*budget
 
+	stopping     bool
 	fault        workerFault
 	timesOut     bool // Each of its transfers leaves an unknown outcome.
 	unknown      int
@@ -177,6 +185,7 @@ func (m *mix) start() *member {
 		}
 	})
 	p.stop = func() {
+		m.locked(func() { p.stopping = true })
 		cancel()
 		running.Wait()
 	}
@@ -278,18 +287,18 @@ func (m *mix) payOut(ctx context.Context, op *dedupe.Operation, p *member, o *mi
 	if err != nil {
 		return "", err
 	}
-	return dedupe.Step(ctx, op, "transfer", func(context.Context, string) (string, error) {
-		if err := m.transfer(p, o, op.Attempt()); err != nil {
+	return dedupe.Step(ctx, op, "transfer", func(ctx context.Context, key string) (string, error) {
+		if takes, fails := m.bankFails(p, o, op.Attempt(), key); fails {
+			return "", m.awaitFailure(ctx, o, takes)
+		}
+		if err := m.transfer(p, o); err != nil {
 			return "", err
 		}
 		return "transfer", nil
 	})
 }
 
-func (m *mix) transfer(p *member, o *mixPayout, attempt int) error {
-	if m.bankFails(p, o, attempt) {
-		return errPlain
-	}
+func (m *mix) transfer(p *member, o *mixPayout) error {
 	fault := m.faultOf(p)
 	if m.bankUnavailable(p, o) {
 		<-time.After(o.scope.takes + fault.delay())
@@ -319,7 +328,6 @@ func (m *mix) bankUnavailable(p *member, o *mixPayout) bool {
 		o.firstUnavailable = now
 	}
 	c.unavailable = true
-	o.freeErrors = min(o.freeErrors+freeErrorsPerUnavailable, maxFreeErrors)
 	o.lastUnavailable = now
 	o.notBefore = now.Add(c.takes + c.retryAfter)
 	p.partial[o] = true
@@ -348,13 +356,22 @@ func (m *mix) pay(p *member, o *mixPayout) {
 		}
 		return
 	}
-	m.checkOrderLocked(o)
+	if !o.deadLetter { // A handler can outlive the stop that has dead-lettered its message.
+		m.checkOrderLocked(o)
+		m.stopWaitingForLocked(o)
+	}
 	o.paid = true
-	o.scope.unpaid--
 	o.scope.passed = o.scope.unavailable
-	m.groups[o.Group] = slices.DeleteFunc(m.groups[o.Group], func(other *mixPayout) bool { return other == o })
 	m.budgetLocked(p, o.scope).earn(m.workers)
 	delete(p.partial, o)
+}
+
+// stopWaitingForLocked is for a payout that is paid, or is a dead letter. Its group can go on.
+func (m *mix) stopWaitingForLocked(o *mixPayout) {
+	if !o.bad {
+		o.scope.unpaid--
+	}
+	m.groups[o.Group] = slices.DeleteFunc(m.groups[o.Group], func(other *mixPayout) bool { return other == o })
 }
 
 func (*mix) Describe() store.Capabilities { return store.Capabilities{} }

@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
 const (
@@ -23,9 +24,16 @@ const (
 	heavyRecords = 64 << 20 / heavySize
 	// rebalance is long enough for a new process to join its Kafka group.
 	rebalance = 10 * time.Second
-	// mixVisibility is long, because extensions would take most of the test's time.
-	mixVisibility = time.Hour
 )
+
+// visibility is long, because extensions would take most of the test's time. But it decides how long a failed message
+// waits before its last deliveries, so a mix with ordinary errors has the default of SQS.
+func (p plan) visibility() time.Duration {
+	if p.hasFailingBank() {
+		return 30 * time.Second
+	}
+	return time.Hour
+}
 
 // ballast makes a message heavy after its receive. All messages share it, so it costs no memory and no CPU.
 var ballast = queue.Attribute{Name: "Ballast", Value: make([]byte, heavySize), Binary: true}
@@ -34,7 +42,18 @@ var ballast = queue.Attribute{Name: "Ballast", Value: make([]byte, heavySize), B
 type mixBroker struct {
 	source      func() queue.Source
 	send        func([]ticket) error
-	deadLetters func() (keys []string)
+	deadLetters func() []mixDeadLetter
+}
+
+// A mixDeadLetter has its payout's key, and the attributes that the worker has added.
+type mixDeadLetter struct{ key, reason, identity string }
+
+func newMixDeadLetter(attributes map[string]string) mixDeadLetter {
+	return mixDeadLetter{
+		key:      attributes[queue.DefaultKeyAttribute],
+		reason:   attributes[deadletter.AttributeReason],
+		identity: attributes[deadletter.AttributeIdentity],
+	}
 }
 
 func (m *mix) attributes(t ticket) map[string]string {
@@ -58,7 +77,7 @@ func (m *mix) openQueue() (b mixBroker) {
 	_, err := q.make(q.dead, map[string]string{})
 	m.must(err)
 	url, err := q.make(q.work, map[string]string{
-		"VisibilityTimeout": fmt.Sprint(mixVisibility.Seconds()),
+		"VisibilityTimeout": fmt.Sprint(m.visibility().Seconds()),
 		"RedrivePolicy":     fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":%d}`, arn(q.dead), m.receives),
 	})
 	m.must(err)
@@ -79,11 +98,11 @@ func (m *mix) openQueue() (b mixBroker) {
 		}
 		return nil
 	}
-	b.deadLetters = func() (keys []string) {
-		for _, deadLetter := range m.s.server.Messages(q.dead) {
-			keys = append(keys, deadLetter.Attributes[queue.DefaultKeyAttribute])
+	b.deadLetters = func() (all []mixDeadLetter) {
+		for _, message := range m.s.server.Messages(q.dead) {
+			all = append(all, newMixDeadLetter(message.Attributes))
 		}
-		return keys
+		return all
 	}
 	return b
 }
@@ -127,13 +146,15 @@ func (m *mix) openTopic() (b mixBroker) {
 	b.send = func(tickets []ticket) error {
 		return client.ProduceSync(m.t.Context(), m.kafkaRecords(tickets)...).FirstErr()
 	}
-	b.deadLetters = func() (keys []string) {
+	b.deadLetters = func() (all []mixDeadLetter) {
 		for _, r := range q.dead() {
-			var t ticket
-			m.must(json.Unmarshal(r.Value, &t))
-			keys = append(keys, t.Key)
+			headers := map[string]string{}
+			for _, h := range r.Headers {
+				headers[h.Key] = string(h.Value)
+			}
+			all = append(all, newMixDeadLetter(headers))
 		}
-		return keys
+		return all
 	}
 	return b
 }
@@ -161,12 +182,15 @@ type watched struct {
 func (w watched) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	messages, err := w.Source.Receive(ctx, limit)
 	w.m.locked(func() {
+		if ctx.Err() != nil {
+			w.m.canceledReceives++
+		}
 		for _, message := range messages {
 			key, _, _ := message.Attribute(queue.DefaultKeyAttribute)
 			o := w.m.payouts[key]
 			o.holders++
 			o.receivedAt = time.Now()
-			o.freeErrors = 0
+			o.receives = message.ReceiveCount
 			w.m.checkF2ReceivesAreFewLocked(o, message.ReceiveCount)
 			w.p.held[message] = o
 			if w.m.heavy {
@@ -183,7 +207,10 @@ func (w watched) Settle(ctx context.Context, message *queue.Message, d queue.Set
 	w.m.locked(func() {
 		if o := w.p.held[message]; o != nil {
 			o.holders--
-			if !o.paid {
+			if d.Disposition == queue.DeadLettered {
+				w.m.checkDeadLetterIsDueLocked(w.p, o)
+				w.m.noteDeadLetterLocked(o)
+			} else if !o.paid {
 				w.m.noteReturnLocked(o)
 			}
 			delete(w.p.held, message)

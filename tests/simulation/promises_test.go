@@ -22,10 +22,8 @@ const (
 	unavailablePerSecond = 10
 	startsSoon           = time.Second
 
-	freeErrorsPerUnavailable = 3
-	maxFreeErrors            = 30
-	slowdownAfter            = 5 // unknown outcomes
-	maxPause                 = time.Minute
+	slowdownAfter = 5 // unknown outcomes
+	maxPause      = time.Minute
 )
 
 // holdTime is the mean time for which a worker keeps a message that it cannot run. Jitter adds or takes up to half.
@@ -115,43 +113,37 @@ func (m *mix) timeForTurns(n int) time.Duration {
 }
 
 // F2: An outage costs no attempts for 24 hours. A stop while the store fails an attempt's writes is like a crash.
-// Three other errors are free after each unavailable error of a delivery, and no more.
+// Any other error costs an attempt, unless a stop has interrupted it.
 func (m *mix) checkF2AttemptsAreCountedLocked(o *mixPayout, attempt int) {
 	if most := 1 + o.failures + o.cutOff; attempt > most {
 		m.complainLocked("F2: %s is in attempt %d, want at most %d", o.Key, attempt, most)
 	}
-	if attempt <= o.failures {
-		m.complainLocked("F2: %s is in attempt %d after %d errors that are not free", o.Key, attempt, o.failures)
+	if counted := o.failures - o.interrupted; attempt <= counted {
+		m.complainLocked("F2: %s is in attempt %d after %d errors that count", o.Key, attempt, counted)
 	}
 }
 
 // F2: Within the limit on parked messages, an outage costs one receive for each hold time,
-// and none with a receive limit of 5.
+// and none with a receive limit of 5 or less. Such returns may use a quarter of a limit of 10.
 func (m *mix) checkF2ReceivesAreFewLocked(o *mixPayout, receives int) {
 	if m.over == overKafka || !m.troubled || o.scope.kind != down || o.bad || !m.fitsParkedLimit(m.backlogs()) {
 		return
 	}
-	most := 2 + 2*m.restarts                  // A busy worker may pass a message on, and a last poll may get it again.
-	for _, other := range m.groups[o.Group] { // A group goes back with its head.
-		most += other.failures
+	most := 2 + 2*m.restarts          // A busy worker may pass a message on, and a last poll may get it again.
+	for _, other := range m.payouts { // A group goes back with its head, which may have ended since.
+		if other.Group == o.Group {
+			most += other.failures
+		}
 	}
 	age := time.Since(o.sentAt)
-	if m.receives == 100 {
+	switch m.receives {
+	case 10:
+		most += m.receives / 4
+	case 100:
 		most += min(o.offloaded, m.receives/4) + maxHoldTimesIn(age) // Passing on may use a quarter of the receives.
 	}
 	if receives > most {
 		m.complainLocked("F2: %s has %d receives after %v, want at most %d", o.Key, receives, age, most)
-	}
-}
-
-// F2: An outage makes no dead letters for 24 hours. Each restart costs a receive, so a plan has at most two.
-func (m *mix) checkF2NothingIsSpent() {
-	for _, key := range m.broker.deadLetters() {
-		// The store is not down if it takes other writes, so a message that it always fails is given up.
-		// The message of an unknown outcome waits for an operator only until PendingTimeout.
-		if o := m.payout(key); !o.unknown && (!o.bad || !o.scope.byStore) {
-			m.fatalf("F2: %s is a dead letter", key)
-		}
 	}
 }
 
@@ -212,11 +204,11 @@ func (m *mix) checkF4WorkResumes() {
 			}
 		}
 	})
-	defer m.checkF2NothingIsSpent() // A dead letter would explain why a payout never ends.
+	defer m.checkDeadLetters() // A dead letter would explain why a payout never ends.
 	m.checkF4AllIsPaid("after the trouble", 0)
 	m.locked(func() {
 		for c, limit := range limits {
-			if c.inQueue {
+			if c.inQueue || m.hasFailingBank() {
 				limit += m.awayLocked(c) + backlog
 			}
 			if took := c.resumedAt.Sub(ended); took > limit {
@@ -276,6 +268,9 @@ func (m *mix) excuseLocked(c *scope) time.Duration {
 	if m.incident == unknownOutcomes {
 		wait += maxPause
 	}
+	if m.hasFailingBank() { // The calls that began before the end of the outage keep their slots.
+		wait += bankTimeout
+	}
 	if c.passed {
 		wait += besideSuccesses
 	}
@@ -285,12 +280,14 @@ func (m *mix) excuseLocked(c *scope) time.Duration {
 // awayLocked returns how long the limits of F4 let a message stay in the broker after it went back.
 func (m *mix) awayLocked(c *scope) time.Duration {
 	switch {
+	case m.hasFailingBank():
+		return max(m.longestBackoff(), afterARestart)
 	case !c.requeued:
 		return 0
 	case !m.fitsParkedLimit(m.backlogs()):
 		return beyondParkedLimit
 	case m.restarts > 0 && m.over == overFIFO && m.fault.hitsStore() && len(c.leases) > 0:
-		return mixVisibility // The stop has abandoned a head, and the rest of its group must not overtake it.
+		return m.visibility() // The stop has abandoned a head, and the rest of its group must not overtake it.
 	case m.restarts > 0:
 		return afterARestart
 	}
@@ -330,7 +327,7 @@ func (m *mix) checkF5LongOutagesAreListed() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, o := range m.payouts {
-		if o.firstUnavailable.IsZero() || o.paid {
+		if o.firstUnavailable.IsZero() || o.paid || o.deadLetter {
 			continue
 		}
 		listed := m.record(o).Attention.Reasons&store.AttentionUnavailable != 0
@@ -419,7 +416,7 @@ func (m *mix) followsLocked(p *member, o *mixPayout) bool {
 // overdueLocked counts the unpaid payouts that the healthy workers should get.
 func (m *mix) overdueLocked(unhealthy *member) (n int) {
 	for _, o := range m.payouts {
-		if !o.paid && !o.unknown && !m.mayStayLocked(unhealthy, o) {
+		if !o.paid && !o.unknown && !o.deadLetter && !m.mayStayLocked(unhealthy, o) {
 			n++
 		}
 	}

@@ -131,6 +131,10 @@ func (w *Worker) awaitCapacity() {
 		if capacity >= min(sched.MaxReceiveBatch/2, w.cfg.Workers) {
 			return
 		}
+		// Polls that are under way cannot get fuller, and the source requeues a response that waits too long.
+		if capacity > 0 && fetching > 0 {
+			return
+		}
 		if capacity > 0 && briefly == nil {
 			briefly = time.After(sched.Tick)
 		}

@@ -375,3 +375,35 @@ func TestSourceThatHandsOutNothing(t *testing.T) {
 		h.WantQueueEmpty()
 	})
 }
+
+// prefetching is a source that returns one message a call, and always has another poll under way.
+type prefetching struct{ *fakeQueue }
+
+func (p prefetching) Describe() queue.Capabilities {
+	caps := p.fakeQueue.Describe()
+	caps.Prefetching = func() int { return 1 }
+	return caps
+}
+
+func (p prefetching) Receive(ctx context.Context, _ int) ([]*queue.Message, error) {
+	return p.fakeQueue.Receive(ctx, 1)
+}
+
+// Waiting for a fuller batch saves no call then, and the source requeues a response that nobody collects.
+func TestPollsUnderWayAreCollectedAtOnce(t *testing.T) {
+	onSharedQueue(t, func(t *testing.T, h *harness) {
+		const workers = 8
+		h.Source = prefetching{h.Queue}
+		h.Config.Workers = workers
+		h.Handle = workertest.SlowHandler(5 * time.Second)
+		for i := range workers {
+			h.Queue.Send(message(fmt.Sprint("key", i), `{"amount":1}`))
+		}
+		w := h.StartWorker()
+		elapse(time.Millisecond)
+		if got := w.Health().Running; got != workers {
+			t.Errorf("got %d running handlers, want %d", got, workers)
+		}
+		w.Stop()
+	})
+}

@@ -1,0 +1,96 @@
+//go:build long && !race
+
+package flow_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+)
+
+// A FIFO queue with a maxReceiveCount of up to 10 is read one message at a time. These cases show what that saves, and
+// what it costs.
+
+func ordinaryFIFOQueue(maxReceives int) harnessConfig {
+	s := ordinaryQueue(maxReceives)
+	s.fifo = true
+	return s
+}
+
+// Each job has a fixed series of responses, so no loop can make fewer dead letters than the plain one.
+func TestFIFOMessagesKeepTheirOwnReceives(t *testing.T) {
+	t.Parallel()
+	for _, limit := range []int{1, 3, 5, 10} {
+		title := fmt.Sprintf("FIFO, 20 groups of 10, half of all calls fail, %d receives: dead letters", limit)
+		s := ordinaryFIFOQueue(limit)
+		s.cheap = true
+		s.heavy = true
+		var loop float64
+		withHarness(t, s, func(w *harness) {
+			w.addFlakyJobs(200)
+			w.startPlainLoop(w.callProvider)
+			w.awaitEmptyQueue()
+			loop = float64(w.deadLetters())
+			w.note(title+" of a plain loop", loop)
+		})
+		withHarness(t, s, func(w *harness) {
+			w.addFlakyJobs(200)
+			w.start(1, consumer.Config{})
+			w.awaitEmptyQueue()
+			w.atMost(title, float64(w.deadLetters()), loop)
+		})
+	}
+}
+
+// addFlakyJobs sends n jobs, half of whose calls fail.
+func (h *harness) addFlakyJobs(n int) {
+	luck := make([]*rand.Rand, n)
+	for i := range luck {
+		luck[i] = rand.New(rand.NewPCG(9, uint64(i)))
+	}
+	h.providerErr = func(j job) error {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		if luck[j.N].IntN(2) == 0 {
+			return errTimeout
+		}
+		return nil
+	}
+	h.add(n, payment, "flaky")
+}
+
+// At the limit, each handler that a group can use is always busy with a job and its two writes.
+func TestPollsOfOneKeepHandlersBusy(t *testing.T) {
+	t.Parallel()
+	const quick = 50 * time.Millisecond
+	for _, c := range []struct {
+		name               string
+		n, groups, workers int
+		work               time.Duration
+		target             float64
+	}{
+		{"one group", 200, 1, 16, quick, 0.75}, // Each message waits for the ack before it, and for its own poll.
+		{"200 groups, 64 workers", 1000, 200, 64, quick, 0.85},
+		{"200 groups, 16 workers, jobs of 2 s", 400, 200, 16, 2 * time.Second, 0.9},
+	} {
+		s := ordinaryFIFOQueue(5)
+		s.heavy = true
+		withHarness(t, s, func(w *harness) {
+			jobs := arrivals(c.n, 1, about(c.work))
+			for i := range jobs {
+				jobs[i].Group = strconv.Itoa(i % c.groups)
+			}
+			w.send(jobs...)
+			w.start(1, consumer.Config{Workers: c.workers})
+			w.await(c.n)
+			name := "FIFO, 5 receives, " + c.name
+			w.atLeast("speed against the limit: "+name, w.busy()/float64(min(c.groups, c.workers)), c.target)
+			calls := w.server.CallCount("ReceiveMessage") + w.server.CallCount("DeleteMessageBatch")
+			w.note("calls to SQS for a message: "+name, float64(calls)/float64(c.n))
+		})
+	}
+}

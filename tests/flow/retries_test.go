@@ -1,0 +1,264 @@
+//go:build long && !race
+
+package flow_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"testing"
+	"time"
+
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue/deadletter"
+	"github.com/claimonce/claimonce/store"
+)
+
+// These cases use an ordinary queue, and a handler that never returns dedupe.Unavailable.
+
+const (
+	sqsDefaultVisibility = 30 // seconds
+	refunds              = 20
+)
+
+func ordinaryQueue(maxReceives int) harnessConfig {
+	return harnessConfig{visibility: sqsDefaultVisibility, maxReceives: maxReceives}
+}
+
+// A jobHandler is what [consumer.Call] takes.
+type jobHandler = func(ctx context.Context, key string, j job) (string, error)
+
+// startPlainLoop starts 16 goroutines that each receive one message at a time.
+// They delete it after a success, and otherwise leave it alone.
+func (h *harness) startPlainLoop(handle jobHandler) {
+	in := &awssqs.ReceiveMessageInput{QueueUrl: &h.url, WaitTimeSeconds: 20}
+	for range 16 {
+		h.running.Go(func() {
+			for {
+				out, err := h.queues.ReceiveMessage(h.ctx, in)
+				if err != nil {
+					return
+				}
+				for _, m := range out.Messages {
+					var j job
+					must(0, json.Unmarshal([]byte(*m.Body), &j))
+					if _, err := handle(h.ctx, strconv.Itoa(j.N), j); err == nil {
+						done := &awssqs.DeleteMessageInput{QueueUrl: &h.url, ReceiptHandle: m.ReceiptHandle}
+						_, _ = h.queues.DeleteMessage(h.ctx, done) // It fails only when the case has ended.
+					}
+				}
+			}
+		})
+	}
+}
+
+// A failingBank has an outage of 60 % 503s, 20 % resets and 20 % timeouts. One in five resets and timeouts has paid.
+// Its search is down for as long. The harness's lock guards its maps.
+type failingBank struct {
+	h        *harness
+	end      time.Duration
+	luck     map[int]*rand.Rand // by job, so that the order of goroutines changes no response
+	payments map[string]int     // by key
+}
+
+func (h *harness) bankDownUntil(end time.Duration) *failingBank {
+	return &failingBank{h, end, map[int]*rand.Rand{}, map[string]int{}}
+}
+
+func (b *failingBank) refund(ctx context.Context, key string, j job) (string, error) {
+	if b.h.now() >= b.end {
+		b.h.locked(func() { b.payments[key]++ })
+		return key, b.h.work(ctx, j)
+	}
+	takes := payment
+	b.h.locked(func() {
+		if b.luck[j.N] == nil {
+			b.luck[j.N] = rand.New(rand.NewPCG(5, uint64(j.N)))
+		}
+		percentile := b.luck[j.N].IntN(100)
+		if percentile >= 60 && b.luck[j.N].IntN(5) == 0 {
+			b.payments[key]++
+		}
+		if percentile >= 80 {
+			takes = 30 * time.Second
+		}
+	})
+	if err := workertest.SleepContext(ctx, takes); err != nil {
+		return "", err
+	}
+	return "", workertest.ErrUnclassified
+}
+
+func (b *failingBank) search(_ context.Context, q reconcile.Query) (id string, found bool, err error) {
+	if b.h.now() < b.end {
+		return "", false, workertest.ErrUnclassified
+	}
+	b.h.locked(func() { found = b.payments[q.Key] > 0 })
+	return q.Key, found, nil
+}
+
+// sendRefunds spreads the refunds evenly over the outage.
+func (b *failingBank) sendRefunds() {
+	for range refunds {
+		b.h.add(1, payment, "refund")
+		time.Sleep(b.end / refunds)
+	}
+}
+
+func (h *harness) awaitEmptyQueue() { h.until(func() bool { return h.left() == 0 }) }
+
+// At a limit of 3, the waits add up to at least 150 s, and from 5 on to 42 minutes. With the shortest backoff each
+// time, 50 attempts would last only 3.5 hours. But their mean is 5.2 hours, with a standard deviation of 9 minutes.
+func TestRetriesOutlastAnOutageOnAnOrdinaryQueue(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name string
+		harnessConfig
+		lasts   time.Duration
+		minutes float64 // the longest wait, and a margin
+	}{
+		{"40 s, 3 receives", ordinaryQueue(3), 40 * time.Second, 3},
+		{"30 minutes, 5 receives", ordinaryQueue(5), 30 * time.Minute, 37},
+		{"30 minutes, 10 receives", ordinaryQueue(10), 30 * time.Minute, 37},
+		{"four hours, 100 receives", ordinaryQueue(100), 4 * time.Hour, 12},
+		{"four hours, Kafka", harnessConfig{kafka: true}, 4 * time.Hour, 12},
+	} {
+		c.heavy = c.lasts > time.Hour
+		title := "503s, resets and timeouts for " + c.name
+		inCase(t, title, c.harnessConfig, func(w *harness) {
+			bank := w.bankDownUntil(c.lasts)
+			w.start(1, consumer.Config{Handler: consumer.Call(bank.refund)})
+			bank.sendRefunds()
+			last := w.paidAt("refund", refunds, c.lasts+time.Hour)
+			w.atMost("dead letters of 20", float64(w.deadLetters()), 0)
+			w.atMost("minutes for the backlog", (last - c.lasts).Minutes(), c.minutes)
+		})
+		if c.kafka {
+			continue
+		}
+		c.heavy = true
+		inCase(t, title+", plain loop", c.harnessConfig, func(w *harness) {
+			bank := w.bankDownUntil(c.lasts)
+			w.startPlainLoop(bank.refund)
+			bank.sendRefunds()
+			w.awaitEmptyQueue()
+			w.note("dead letters of 20", float64(w.deadLetters()))
+		})
+	}
+}
+
+func TestLookupOutlastsAnOutageOfItsSearch(t *testing.T) {
+	t.Parallel()
+	const title = "503s, resets and timeouts for four hours, Kafka, `Lookup` is down too"
+	inCase(t, title, harnessConfig{kafka: true, heavy: true}, func(w *harness) {
+		bank := w.bankDownUntil(4 * time.Hour)
+		p := w.start(1, consumer.Config{
+			Handler: consumer.Call(bank.refund), Recovery: reconcile.Lookup(2*time.Minute, bank.search),
+		})
+		bank.sendRefunds()
+		for w.completed()+w.deadLetters() < refunds && w.now() < bank.end+3*time.Hour {
+			time.Sleep(time.Minute)
+		}
+		w.note("minutes for the backlog", (w.now() - bank.end).Minutes())
+		p.shutDown()
+		w.atMost("dead letters of 20", float64(w.deadLetters()), 0)
+		paidOnce := 0
+		for _, n := range bank.payments {
+			if n == 1 {
+				paidOnce++
+			}
+		}
+		w.atLeast("refunds that are paid exactly once", float64(paidOnce), refunds)
+	})
+}
+
+// completed counts the records of completed jobs. A lookup can complete one without a run of its handler.
+func (h *harness) completed() (n int) {
+	for i := range h.added {
+		key := store.Key{Operation: operation, ID: strconv.Itoa(i)}
+		if must(h.records.Load(h.ctx, key)).State == store.StateCompleted {
+			n++
+		}
+	}
+	return n
+}
+
+// A healthy message arrives each minute, while the poison goes through its first four deliveries.
+func TestHealthyWorkPassesAFloodOfPoison(t *testing.T) {
+	t.Parallel()
+	const title, healthy = "healthy work beside 5,000 poison messages, 5 receives", 15
+	longestWait := func(w *harness) time.Duration {
+		for range healthy {
+			time.Sleep(time.Minute)
+			w.add(1, payment, "healthy")
+		}
+		return w.longestWaitOf("healthy", healthy)
+	}
+	s := ordinaryQueue(5)
+	s.heavy = true
+	inCase(t, title, s, func(w *harness) {
+		w.failKind("poison")
+		w.add(5000, payment, "poison")
+		w.start(1, consumer.Config{})
+		w.atMost("longest wait, s", longestWait(w).Seconds(), 120)
+	})
+	inCase(t, title+", plain loop", s, func(w *harness) {
+		w.failKind("poison")
+		w.add(5000, payment, "poison")
+		w.startPlainLoop(w.callProvider)
+		w.note("longest wait, s", longestWait(w).Seconds())
+	})
+}
+
+// failKind makes each call for that kind of job end in an ordinary error.
+func (h *harness) failKind(kind string) {
+	h.providerErr = func(j job) error {
+		if j.Kind == kind {
+			return workertest.ErrUnclassified
+		}
+		return nil
+	}
+	h.slowOutage(payment)
+}
+
+// A deploy every 20 s meets last deliveries that run, that wait for a handler, and that a worker's last poll brings.
+func TestDeadLettersHaveAReasonDespiteDeploys(t *testing.T) {
+	t.Parallel()
+	const n, lasts = 200, 10 * time.Minute
+	title := fmt.Sprintf("503s, resets and timeouts with 30 deploys, %d messages, 3 receives", n)
+	s := ordinaryQueue(3)
+	s.heavy = true
+	inCase(t, title, s, func(w *harness) {
+		cfg := consumer.Config{Handler: consumer.Call(w.bankDownUntil(never).refund)}
+		w.running.Go(func() { w.feed(arrivals(n, n/lasts.Seconds(), about(payment))) })
+		p := w.start(1, cfg)
+		for w.now() < lasts {
+			time.Sleep(20 * time.Second)
+			p.stop()
+			p = w.start(1, cfg)
+		}
+		w.until(func() bool { return w.deadLetters() == n })
+		w.atMost("dead letters without a key or a reason", float64(w.silentDeadLetters()), 0)
+	})
+	inCase(t, title+", plain loop", s, func(w *harness) {
+		w.startPlainLoop(w.bankDownUntil(never).refund)
+		w.feed(arrivals(n, n/lasts.Seconds(), about(payment)))
+		w.awaitEmptyQueue()
+		w.note("dead letters without a key or a reason", float64(w.silentDeadLetters()))
+	})
+}
+
+func (h *harness) silentDeadLetters() (n int) {
+	for _, m := range h.server.Messages(h.dead) {
+		if m.Attributes[deadletter.AttributeReason] == "" || m.Attributes[deadletter.AttributeIdentity] == "" {
+			n++
+		}
+	}
+	return n
+}
