@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -118,6 +119,25 @@ func TestUnavailableOnTheLastDelivery(t *testing.T) {
 		h.handleAll(t.Context(), h.NewConsumer())
 		h.wantNotices(1)
 		h.WantDeadLetter("m-k", deadletter.GivenUp)
+	})
+}
+
+func TestStoreOutageBeforeAStepDoesNotEndTheLastDelivery(t *testing.T) {
+	t.Parallel()
+	withReceiveLimit(t, 1, func(_ *testing.T, h *harness) {
+		var outage sync.Once
+		h.Config.Recovery = dedupe.SameKey(24 * time.Hour)
+		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			outage.Do(func() {
+				h.Store.FailAllCalls(errPlain)
+				time.AfterFunc(5*time.Minute, func() { h.Store.FailAllCalls(nil) })
+			})
+			return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return "id", nil })
+		}
+		h.Queue.Send(message("k", `{}`))
+		h.RunWorkerFor(10 * time.Minute)
+		h.WantState("k", store.StateCompleted)
+		h.WantQueueEmpty()
 	})
 }
 

@@ -37,15 +37,15 @@ func (p plan) longestBackoff() time.Duration {
 //
 // F2: An unavailable error makes none for 24 hours. Only a stop or another error on the last delivery does. No outage
 // of a mix is long enough for 50 attempts.
-func (m *mix) checkDeadLetterIsDueLocked(p *member, o *mixPayout) {
+func (m *mix) checkDeadLetterIsDueLocked(p *member, o *mixPayout, detail string) {
 	switch {
 	case o.unknown: // It waits for an operator only until PendingTimeout, or until its last delivery.
 	case o.bad && o.scope.byStore: // The store is not down if it takes other writes, so this message is given up.
 	case m.over == overKafka || o.receives < m.receives:
-		m.complainLocked("F2: %s is a dead letter before its last delivery, on receive %d", o.Key, o.receives)
+		m.complainLocked("F2: %s is a dead letter before its last delivery, on receive %d: %s", o.Key, o.receives, detail)
 	case p.stopping:
 	case o.failedAt.Before(o.receivedAt):
-		m.complainLocked("F2: %s is a dead letter, although its last delivery has not failed", o.Key)
+		m.complainLocked("F2: %s is a dead letter, although its last delivery has not failed: %s", o.Key, detail)
 	default:
 		m.checkRetriesMatchAPlainLoopLocked(o)
 	}
@@ -123,6 +123,9 @@ func (m *mix) checkDeadLetterLocked(l mixDeadLetter) {
 	if o.failedAt.Before(o.receivedAt) || o.receives < m.receives {
 		// A stop has taken its last delivery. The record is listed once it has waited too long for a retry.
 		listed = listed || !record.Attention.At.IsZero()
+	}
+	if o.cutOff > 0 && record.State == store.StateInProgress { // Its worker could not write. Its lease has passed.
+		listed = true
 	}
 	if mayHavePaid && record.State != store.StateCompleted && !listed {
 		m.complainLocked("the dead letter %s may have paid, but no list shows its record, which is %v: %+v",

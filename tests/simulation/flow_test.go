@@ -276,6 +276,11 @@ func pastFailures() map[string]plan {
 			storeDown: 241503 * time.Millisecond,
 			troubles:  []trouble{{kind: flaky, backlog: 300, badRun: 30, retryAfter: time.Minute}},
 		},
+		// A worker without a store stopped while it held outcomes that it could not write, on their last deliveries.
+		"unrecorded": {
+			receives: 1, processes: 2, workers: 4, work: 2 * time.Second, lead: time.Second, lasts: 30 * time.Second,
+			restarts: 1, incident: unhealthyWorker, fault: noStore, troubles: []trouble{{kind: down, backlog: 10}},
+		},
 		// A partition with messages that are always unavailable stayed paused, although the source had memory again.
 		"paused": {
 			over: overKafka, heavy: true, processes: 1, workers: 64, work: 2 * time.Second, lasts: 2 * time.Minute,

@@ -185,7 +185,10 @@ func (m *mix) start() *member {
 		}
 	})
 	p.stop = func() {
-		m.locked(func() { p.stopping = true })
+		m.locked(func() {
+			p.stopping = true
+			m.canceledReceives++ // A poll may be under way, even if no Receive is.
+		})
 		cancel()
 		running.Wait()
 	}
@@ -211,6 +214,7 @@ func (m *mix) noteIfCutOff(o *mixPayout) {
 	}
 	m.locked(func() {
 		o.cutOff++
+		o.scope.requeued = true // A source that closes requeues the messages that its worker has not settled.
 		o.scope.leases = append(o.scope.leases, record.Lease)
 	})
 }

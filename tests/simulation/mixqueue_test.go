@@ -208,7 +208,7 @@ func (w watched) Settle(ctx context.Context, message *queue.Message, d queue.Set
 		if o := w.p.held[message]; o != nil {
 			o.holders--
 			if d.Disposition == queue.DeadLettered {
-				w.m.checkDeadLetterIsDueLocked(w.p, o)
+				w.m.checkDeadLetterIsDueLocked(w.p, o, d.Detail)
 				w.m.noteDeadLetterLocked(o)
 			} else if !o.paid {
 				w.m.noteReturnLocked(o)

@@ -40,7 +40,7 @@ func newQueue(s *simulation) (*sqsQueue, error) {
 	if s.fifo != nil {
 		q.work, q.dead = workQueue+fifoSuffix, deadQueue+fifoSuffix
 	}
-	policy := `{"deadLetterTargetArn":"` + arn(q.dead) + `","maxReceiveCount":1000}`
+	policy := fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":%d}`, arn(q.dead), s.receives)
 	_, err := q.make(q.dead, map[string]string{"MessageRetentionPeriod": "1209600"})
 	if err == nil {
 		q.url, err = q.make(q.work, map[string]string{"VisibilityTimeout": "30", "RedrivePolicy": policy})
@@ -129,6 +129,9 @@ func (q *sqsQueue) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	if call != "ReceiveMessage" {
 		return res, q.deleted(sent, before)
+	}
+	if q.s.fifo != nil {
+		q.s.fifo.noteDeadLetters(q.deadLetters())
 	}
 	response, err := io.ReadAll(res.Body)
 	res.Body = io.NopCloser(bytes.NewReader(response))
@@ -251,6 +254,17 @@ func (f *fifo) send(r *http.Request, body []byte) (*http.Response, error) {
 		f.dead[o] = len(f.s.provider.Payments())
 	}
 	return res, nil
+}
+
+// noteDeadLetters follows each receive, in which SQS itself may have moved a message and so freed its group.
+func (f *fifo) noteDeadLetters(all []deadLetter) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, l := range all {
+		if _, known := f.dead[l.order]; !known {
+			f.dead[l.order] = len(f.s.provider.Payments())
+		}
+	}
 }
 
 // verify asks of each effect whether all that was sent before it in its group had taken effect by then, or was out of

@@ -61,6 +61,7 @@ type simulation struct {
 	dice        *dice
 	chance      int // in a hundred that a call meets trouble
 	maxAttempts int
+	receives    int // SQS's maxReceiveCount
 	server      *awstest.Server
 	provider    *fakebank.Provider
 	transport   transport
@@ -107,6 +108,7 @@ func newSimulation(t *testing.T, seed uint64, r row, plant planted) *simulation 
 	if c.one(2) {
 		s.outageAt, s.outageFor = c.upTo(chaosDuration/2), c.upTo(chaosDuration/2)
 	}
+	s.receives = pick(c, 1, 3, 5, 10, 100, 1000)
 	kind := r.kind
 	if kind == "" {
 		kind = fakebank.IgnoresKeys // nobody asks it
@@ -162,6 +164,7 @@ func (s *simulation) aws(conn aws.HTTPClient) aws.Config {
 
 func (s *simulation) run() {
 	all := demands(s.dice, s.row, chaosDuration)
+	s.note("", "", "a queue allows %d receives, and a worker %d attempts", s.receives, s.maxAttempts)
 	s.chaosActive.Store(true)
 	s.produce(s.process("producer"), all)
 	var fleet []*process

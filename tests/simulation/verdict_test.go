@@ -101,7 +101,11 @@ func (s *simulation) moves(d demand) bool {
 // find the record. It goes on when an operator brings the dead letter back.
 func (s *simulation) stranded(rec store.Record) bool {
 	return !s.row.hasLookups() && time.Since(rec.Lease.LockedUntil) > 10*time.Minute && s.transport.left() == 0 &&
-		slices.ContainsFunc(s.transport.deadLetters(), func(l deadLetter) bool { return l.key == rec.Key.ID })
+		s.hasDeadLetter(rec.Key.ID)
+}
+
+func (s *simulation) hasDeadLetter(key string) bool {
+	return slices.ContainsFunc(s.transport.deadLetters(), func(l deadLetter) bool { return l.key == key })
 }
 
 func (s *simulation) record(key string) store.Record {
@@ -143,12 +147,16 @@ func (s *simulation) check(all []demand, last bool) {
 		case store.StateFailed:
 			bad(len(paid) > 0, "failed after an effect")
 		case store.StateUnknown, store.StateRetryable:
-			bad(!listed[d.key], "open, and on nobody's list")
+			// If the queue's deliveries ran out first, the record is listed once it has waited too long for a retry.
+			listedLater := rec.State == store.StateRetryable && !rec.Attention.At.IsZero() && s.hasDeadLetter(d.key)
+			bad(!listed[d.key] && (last || !listedLater), "open, and on nobody's list")
 			// An operator decides.
 			forgotten := s.row.kind == fakebank.ForgetsKeys && rec.ReasonCode == store.ReasonKeyExpired
 			bad(last && s.row.ends() && !d.declines() && !forgotten, "never finished")
-		default:
+		case store.StateInProgress:
 			bad(last || !s.stranded(rec), "lost")
+		default: // Its deliveries ran out before any worker could claim it.
+			bad(last || len(paid) > 0 || !s.hasDeadLetter(d.key), "lost")
 		}
 	}
 }

@@ -26,6 +26,8 @@ type RunResult struct {
 	// Unavailable says that the handler reported a provider outage with [Unavailable]. State may still be unknown, as
 	// when the request may have reached the provider.
 	Unavailable bool
+	// StepUnwritten says that the store was down for a whole lease, so that a step could not start.
+	StepUnwritten bool
 	// HandlerErr is the handler's error, or a [*outcome.PanicError].
 	HandlerErr error
 	// NotifyErr is the error of the callback that the handler has passed to [GiveUp] to announce that it stops
