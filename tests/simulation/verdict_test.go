@@ -44,13 +44,24 @@ func (s *simulation) rest(all []demand, last *process) {
 	if s.failed() {
 		return
 	}
+	s.redrive(all)
+	// With few receives, the failures that are left of an operation's script can use up a redrive's deliveries too.
+	ranOut := func(d demand) bool {
+		return s.ranOutOfDeliveries(d.key) && s.record(d.key).State == store.StateRetryable
+	}
+	for i := s.receives; i < s.maxAttempts && slices.ContainsFunc(all, ranOut); i += s.receives {
+		s.redrive(all)
+	}
+	s.check(all, true)
+	s.again(all)
+}
+
+func (s *simulation) redrive(all []demand) {
 	s.note("operator", "", "brings %d dead letters back", len(s.transport.deadLetters()))
 	if err := s.transport.redrive(); err != nil {
 		s.t.Fatal(err)
 	}
 	s.await("after a redrive", all)
-	s.check(all, true)
-	s.again(all)
 }
 
 // maxRest is how long it may take: an operation can be unknown, asked about and run again until it has no attempts
@@ -97,11 +108,16 @@ func (s *simulation) moves(d demand) bool {
 	}
 }
 
-// stranded: the last run died with a copy of a message that is a dead letter already, and no reconciler is there to
-// find the record. It goes on when an operator brings the dead letter back.
+// stranded reports whether the last run died on its message's last delivery, or with a copy of a dead letter. The
+// record goes on when an operator redrives the message. A reconciler finds it too, but its scan can take a day.
 func (s *simulation) stranded(rec store.Record) bool {
-	return !s.row.hasLookups() && time.Since(rec.Lease.LockedUntil) > 10*time.Minute && s.transport.left() == 0 &&
-		s.hasDeadLetter(rec.Key.ID)
+	waitsForRedrive := s.ranOutOfDeliveries(rec.Key.ID) || !s.row.hasLookups() && s.hasDeadLetter(rec.Key.ID)
+	return waitsForRedrive && time.Since(rec.Lease.LockedUntil) > 10*time.Minute && s.transport.left() == 0
+}
+
+// ranOutOfDeliveries reports whether the key has a dead letter, on a queue whose few receives the faults can use up.
+func (s *simulation) ranOutOfDeliveries(key string) bool {
+	return s.topic == nil && s.receives <= 10 && s.hasDeadLetter(key)
 }
 
 func (s *simulation) hasDeadLetter(key string) bool {
@@ -148,7 +164,8 @@ func (s *simulation) check(all []demand, last bool) {
 			bad(len(paid) > 0, "failed after an effect")
 		case store.StateUnknown, store.StateRetryable:
 			// If the queue's deliveries ran out first, the record is listed once it has waited too long for a retry.
-			listedLater := rec.State == store.StateRetryable && !rec.Attention.At.IsZero() && s.hasDeadLetter(d.key)
+			listedLater := rec.State == store.StateRetryable && !rec.Attention.At.IsZero() &&
+				s.ranOutOfDeliveries(d.key)
 			bad(!listed[d.key] && (last || !listedLater), "open, and on nobody's list")
 			// An operator decides.
 			forgotten := s.row.kind == fakebank.ForgetsKeys && rec.ReasonCode == store.ReasonKeyExpired
@@ -156,7 +173,7 @@ func (s *simulation) check(all []demand, last bool) {
 		case store.StateInProgress:
 			bad(last || !s.stranded(rec), "lost")
 		default: // Its deliveries ran out before any worker could claim it.
-			bad(last || len(paid) > 0 || !s.hasDeadLetter(d.key), "lost")
+			bad(last || len(paid) > 0 || !s.ranOutOfDeliveries(d.key), "lost")
 		}
 	}
 }
