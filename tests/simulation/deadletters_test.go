@@ -70,20 +70,16 @@ func (m *mix) noteDeadLetterLocked(o *mixPayout) {
 	o.deadLetter = true
 }
 
-// noteDeadLettersOfLastPolls finds the dead letters that no worker has seen. A poll outlives a canceled Receive, and
-// the source dead-letters any last delivery that it brings.
-func (m *mix) noteDeadLettersOfLastPolls() {
-	var canceled int
-	m.locked(func() { canceled = m.canceledReceives })
-	if m.over == overKafka || canceled == 0 {
+// noteDeadLettersOfLastPollsLocked finds the dead letters that no worker has seen. A poll outlives a canceled Receive,
+// and the source dead-letters any last delivery that it brings.
+func (m *mix) noteDeadLettersOfLastPollsLocked() {
+	if m.over == overKafka || m.canceledReceives == 0 {
 		return
 	}
 	for _, l := range m.broker.deadLetters() {
-		m.locked(func() {
-			if o := m.payouts[l.key]; o.receives+canceled >= m.receives {
-				m.noteDeadLetterLocked(o)
-			}
-		})
+		if o := m.payouts[l.key]; o.receives+m.canceledReceives >= m.receives {
+			m.noteDeadLetterLocked(o)
+		}
 	}
 }
 
@@ -91,7 +87,7 @@ func (m *mix) noteDeadLettersOfLastPolls() {
 // If the bank may have paid it, a list must show its record.
 func (m *mix) checkDeadLetters() {
 	<-time.After(slack) // for the dead letters that are being written
-	m.noteDeadLettersOfLastPolls()
+	m.locked(m.noteDeadLettersOfLastPollsLocked)
 	arrived := map[string]bool{}
 	for _, l := range m.broker.deadLetters() {
 		arrived[l.key] = true

@@ -125,7 +125,7 @@ func (m *mix) sufferTroubles() {
 // await reports whether done became true in time. It calls done under the mix's lock.
 func (m *mix) await(end time.Time, done func() bool) (ok bool) {
 	for {
-		m.noteDeadLettersOfLastPolls()
+		m.locked(m.noteDeadLettersOfLastPollsLocked)
 		m.locked(func() { ok = done() })
 		if ok || !time.Now().Before(end) {
 			return ok

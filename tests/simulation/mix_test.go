@@ -360,7 +360,9 @@ func (m *mix) pay(p *member, o *mixPayout) {
 		}
 		return
 	}
-	if !o.deadLetter { // A handler can outlive the stop that has dead-lettered its message.
+	m.noteDeadLettersOfLastPollsLocked() // Those no longer hold up their groups.
+	// A handler can outlive the stop that has dead-lettered its message.
+	if !o.deadLetter {
 		m.checkOrderLocked(o)
 		m.stopWaitingForLocked(o)
 	}
