@@ -175,10 +175,15 @@ func (h *harness) downWithTimeoutsUntil(end time.Duration) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		calls[j.N]++
+		timesOut := (j.N+calls[j.N])%5 == 0
+		// The worst cases: the first unavailable error on one of the five receives, and then every fourth call.
+		if j.N < 5 {
+			timesOut = calls[j.N] <= j.N || (calls[j.N]-j.N)%4 != 1
+		}
 		switch {
 		case h.now() >= end:
 			return nil
-		case (j.N+calls[j.N])%5 == 0:
+		case timesOut:
 			return errTimeout
 		}
 		return errUnavailable

@@ -129,7 +129,7 @@ func TestRetriesOutlastAnOutageOnAnOrdinaryQueue(t *testing.T) {
 		{"four hours, 100 receives", ordinaryQueue(100), 4 * time.Hour, 12},
 		{"four hours, Kafka", harnessConfig{kafka: true}, 4 * time.Hour, 12},
 	} {
-		c.heavy = c.lasts > time.Hour
+		c.heavy = c.lasts > time.Minute
 		title := "503s, resets and timeouts for " + c.name
 		inCase(t, title, c.harnessConfig, func(w *harness) {
 			bank := w.bankDownUntil(c.lasts)
