@@ -142,27 +142,33 @@ func TestDeploysInAnOutageMakeNoDeadLetter(t *testing.T) {
 func TestTimeoutsWithinAnOutageCostReceives(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		minutes, receives int
-		outlasted         bool
-		backlogMinutes    float64 // the longest wait, and a margin
-	}{{40, 5, true, 37}, {60, 100, true, 12}, {60, 5, false, 0}} {
-		const n = 100
-		title := fmt.Sprintf("outage of %d minutes in which one call in five times out, %d receives",
-			c.minutes, c.receives)
+		n, minutes, receives int
+		outlasted            bool
+		backlogMinutes       float64 // the longest wait, and a margin
+	}{
+		{5, 40, 5, true, 37},
+		{100, 40, 5, true, 37},
+		{100, 60, 100, true, 12},
+		// The messages of a scope share its probes, so few messages use up their receives sooner than many.
+		{5, 60, 5, false, 0},
+		{100, 60, 5, false, 0},
+	} {
+		title := fmt.Sprintf("outage of %d minutes in which one call in five times out, %d messages, %d receives",
+			c.minutes, c.n, c.receives)
 		s := ordinaryQueue(c.receives)
-		s.heavy = c.receives > 5 || !c.outlasted
+		s.heavy = c.n > 5
 		inCase(t, title, s, func(w *harness) {
 			lasts := time.Duration(c.minutes) * time.Minute
 			w.downWithTimeoutsUntil(lasts)
-			w.add(n, payment, "away")
+			w.add(c.n, payment, "away")
 			w.start(1, consumer.Config{})
 			w.awaitEmptyQueue()
 			if !c.outlasted {
-				w.note("dead letters of 100", float64(w.deadLetters()))
+				w.note("dead letters", float64(w.deadLetters()))
 				w.atMost("dead letters without a key or a reason", float64(w.silentDeadLetters()), 0)
 				return
 			}
-			w.atMost("minutes for the backlog", (w.paidAt("away", n, 0) - lasts).Minutes(), c.backlogMinutes)
+			w.atMost("minutes for the backlog", (w.paidAt("away", c.n, 0) - lasts).Minutes(), c.backlogMinutes)
 			w.atMost("dead letters", float64(w.deadLetters()), 0)
 		})
 	}
