@@ -42,7 +42,7 @@ func (m *mix) checkDeadLetterIsDueLocked(p *member, o *mixPayout, detail string)
 	case o.unknown: // It waits for an operator only until PendingTimeout, or until its last delivery.
 	case o.bad && o.scope.byStore: // The store is not down if it takes other writes, so this message is given up.
 	case m.over == overKafka || o.receives < m.receives:
-		m.complainLocked("F2: %s is a dead letter before its last delivery, on receive %d: %s", o.Key, o.receives, detail)
+		m.complainLocked("F2: %s is a dead letter already on receive %d: %s", o.Key, o.receives, detail)
 	case p.stopping:
 	case o.failedAt.Before(o.receivedAt):
 		m.complainLocked("F2: %s is a dead letter, although its last delivery has not failed: %s", o.Key, detail)

@@ -241,12 +241,13 @@ func (m *mix) resumeLimitLocked(c *scope) time.Duration {
 	return limit + c.untilTakeover()
 }
 
-// untilTakeover returns how long the attempts that were cut off may still delay the scope. Until its lease ends, such
-// an attempt looks like a long job, so its message goes back for as long again as the attempt has lasted.
+// untilTakeover returns how long the attempts that were cut off may still delay the scope. Their messages wait for the
+// end of the lease, with a margin for the clocks, and jitter adds up to a tenth.
 func (s *scope) untilTakeover() (longest time.Duration) {
+	const clockMargin = 5 * time.Second
 	for _, l := range s.leases {
-		again := min(l.LockedUntil.Sub(l.ClaimedAt), time.Hour) * 11 / 10
-		longest = max(longest, time.Until(l.LockedUntil)+again)
+		jitter := (l.LockedUntil.Sub(l.HeartbeatAt) + clockMargin) / 10
+		longest = max(longest, time.Until(l.LockedUntil)+clockMargin+jitter)
 	}
 	return longest
 }
