@@ -156,27 +156,35 @@ func (h *harness) limitTable(perSecond float64) {
 func TestIdleFleetLeavesASmallTableToTheWork(t *testing.T) {
 	t.Parallel()
 	const processes, jobs, perSecond = 50, 30, 4
+	const fleets, rounds = 4, 5 // The back-offs are random, so one fleet's figure varies by a fifth.
 	nothing := func(context.Context, reconcile.Query) (string, bool, error) { return "", false, nil }
-	withHarness(t, harnessConfig{}, func(w *harness) {
-		w.start(processes, consumer.Config{Recovery: reconcile.Lookup(time.Minute, nothing)})
-		time.Sleep(4 * time.Minute)
-		w.server.ResetCalls()
-		const idle = 6 * time.Minute
-		time.Sleep(idle)
-		calls := slices.DeleteFunc(w.server.Calls(), func(c awstest.Call) bool { return c.Service != "dynamodb" })
-		w.atMost(fmt.Sprintf("throttled table: calls a second of %d idle processes", processes),
-			float64(len(calls))/idle.Seconds(), 1.5)
-		w.limitTable(perSecond)
-		const rounds = 5 // The back-offs are random, so one round says little.
-		began := time.Now()
-		for round := range rounds {
-			w.add(jobs, time.Millisecond, "")
-			w.until(func() bool { return len(w.runs) == (round+1)*jobs && w.left() == 0 })
-		}
-		w.atMost(fmt.Sprintf("throttled table: time for %d jobs in %d processes, against the ideal", jobs, processes),
-			time.Since(began).Seconds()/(rounds*2.0*jobs/perSecond), 2)
-		w.await(rounds * jobs)
-	})
+	var idleCalls float64
+	var took time.Duration
+	for fleet := range fleets {
+		withHarness(t, harnessConfig{}, func(w *harness) {
+			w.start(processes, consumer.Config{Recovery: reconcile.Lookup(time.Minute, nothing)})
+			time.Sleep(4 * time.Minute)
+			w.server.ResetCalls()
+			const idle = 6 * time.Minute
+			time.Sleep(idle)
+			calls := slices.DeleteFunc(w.server.Calls(), func(c awstest.Call) bool { return c.Service != "dynamodb" })
+			idleCalls = max(idleCalls, float64(len(calls))/idle.Seconds())
+			w.limitTable(perSecond)
+			began := time.Now()
+			for round := range rounds {
+				w.add(jobs, time.Millisecond, "")
+				w.until(func() bool { return len(w.runs) == (round+1)*jobs && w.left() == 0 })
+			}
+			took += time.Since(began)
+			w.await(rounds * jobs)
+			if fleet < fleets-1 {
+				return
+			}
+			w.atMost(fmt.Sprintf("throttled table: calls a second of %d idle processes", processes), idleCalls, 1.5)
+			title := fmt.Sprintf("throttled table: time for %d jobs in %d processes", jobs, processes)
+			w.atMost(title+", against the ideal", took.Seconds()/(fleets*rounds*2.0*jobs/perSecond), 2)
+		})
+	}
 }
 
 // docs/graceful-shutdown.md quotes these figures.
