@@ -407,7 +407,7 @@ func TestOneScanServesAllRoutes(t *testing.T) {
 		"Run": func(t *testing.T, c *consumer.Consumer) {
 			t.Helper()
 			defer workertest.StartWorker(t, c).Stop()
-			elapse(time.Hour)
+			elapse(time.Hour + 10*time.Second) // It reads a page every 14 s, after a random pause of up to 15 s.
 		},
 		"Reconcile": func(t *testing.T, c *consumer.Consumer) {
 			t.Helper()
