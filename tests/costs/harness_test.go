@@ -16,8 +16,6 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/dedupe/results"
-	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
 	"github.com/claimonce/claimonce/queue"
@@ -88,7 +86,6 @@ func newHarness(t testing.TB) *harness {
 	h.send = sender.Send
 	h.client, err = dedupe.NewClient(h.store, dedupe.Config{
 		ReconcileGroup: sourceName,
-		Results:        dedupetest.NewResultStorage(t, results.Config{}),
 		Sender: outbox.SendFunc(func(ctx context.Context, d store.OutboxBatch) error {
 			return h.send(ctx, d)
 		}),

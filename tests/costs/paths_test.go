@@ -131,14 +131,15 @@ func sends(to string) handler {
 	}
 }
 
-// large is a result that compression does not make much smaller.
+// large is stored uncompressed, because the size of gzip's output depends on the version of Go.
 func large(context.Context, *dedupe.Operation) (string, error) {
-	return incompressible(10 << 10), nil
+	return strings.Repeat("x", 10<<10), nil
 }
 
 func largeAndSends(to string) handler {
 	return func(ctx context.Context, op *dedupe.Operation) (string, error) {
-		return incompressible(10 << 10), outbox.Send(ctx, op, dedupe.OutboxMessage{To: to, Body: []byte(`"paid"`)})
+		result, _ := large(ctx, op)
+		return result, outbox.Send(ctx, op, dedupe.OutboxMessage{To: to, Body: []byte(`"paid"`)})
 	}
 }
 
