@@ -34,13 +34,29 @@ func TestRateLimitIsUsedWithFewCalls(t *testing.T) {
 		{"50 a second, 8,000 messages", harnessConfig{heavy: true}, 8000, 50, withHeader, 3, 2},
 		{"10 a second, 20,000 messages", harnessConfig{heavy: true}, 20000, 10, withHeader, 3, 2},
 	} {
-		inCase(t, "rate limit of "+c.name, c.harnessConfig, func(w *harness) {
-			w.limitRate(c.rate, c.response)
-			w.add(c.n, 2*payment, "limited")
-			w.start(1, consumer.Config{})
-			ideal := float64(c.n) / c.rate
-			w.atMost("time against the ideal", w.paidAt("limited", c.n, 3*time.Hour).Seconds()/ideal, c.time)
-			w.atMost("calls for each payment", float64(w.count(&w.calls))/float64(c.n), c.calls)
+		t.Run("rate limit of "+c.name, func(t *testing.T) {
+			t.Parallel()
+			runs := 2 // About one run in thirty makes 5 % more calls by chance, which the tightest target would notice.
+			if c.heavy {
+				runs = 1
+			}
+			c.cheap = true
+			var slowest time.Duration
+			var calls int
+			for run := range runs {
+				runHarness(t, c.harnessConfig, func(w *harness) {
+					w.title = "rate limit of " + c.name + ": "
+					w.limitRate(c.rate, c.response)
+					w.add(c.n, 2*payment, "limited")
+					w.start(1, consumer.Config{})
+					slowest = max(slowest, w.paidAt("limited", c.n, 3*time.Hour))
+					calls += w.count(&w.calls)
+					if run == runs-1 {
+						w.atMost("time against the ideal", slowest.Seconds()/(float64(c.n)/c.rate), c.time)
+						w.atMost("calls for each payment", float64(calls)/float64(runs*c.n), c.calls)
+					}
+				})
+			}
 		})
 	}
 }
