@@ -22,8 +22,8 @@ func (s *Source) requeueDelay(ds []*delivery) (delay time.Duration) {
 	return delay
 }
 
-// requeue returns messages that no worker has run, in order. If that fails, they return after their visibility
-// timeout.
+// requeue returns messages that no worker will settle, in order. If that fails, they return after their visibility
+// timeout. A message on its last delivery is dead-lettered instead, and lockVisibility then keeps it out of the nacks.
 func (s *Source) requeue(ctx context.Context, ds []*delivery) {
 	ctx, cancel := context.WithTimeout(ctx, batchTimeout)
 	defer cancel()
@@ -67,18 +67,10 @@ func (s *Source) receiveBudget(d *delivery) retrypolicy.ReceiveBudget {
 	return retrypolicy.ReceiveBudget{Used: d.message.ReceiveCount, Limit: s.Describe().MaxReceives}
 }
 
-func (s *Source) inheritIdentity(identityOf func(*queue.Message) string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.identityOf = identityOf
-}
-
 // deadLetterIfLast dead-letters a message that SQS will not deliver again, and would move without its key or a reason.
 // It does not use the batchers, because Close may have closed them.
 func (s *Source) deadLetterIfLast(ctx context.Context, d *delivery) error {
-	s.mu.Lock()
-	identityOf := s.identityOf
-	s.mu.Unlock()
+	identityOf := s.identityOf.Load()
 	if identityOf == nil || !s.receiveBudget(d).IsLast() {
 		return nil
 	}
@@ -90,7 +82,7 @@ func (s *Source) deadLetterIfLast(ctx context.Context, d *delivery) error {
 	defer func() { d.unlockVisibility(state) }()
 	err := s.copyToDeadLetterQueue(ctx, d, queue.Settlement{
 		Disposition: queue.DeadLettered, Reason: deadletter.Exhausted, Detail: dlqmeta.LastDeliveryDetail,
-		Identity: identityOf(d.message),
+		Identity: (*identityOf)(d.message),
 	})
 	if err != nil {
 		return err

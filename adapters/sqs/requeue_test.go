@@ -10,10 +10,13 @@ import (
 )
 
 func TestLastPollOfAStopDeadLettersALastDeliveryWithItsKeyAndReason(t *testing.T) {
-	for limit, wantDead := range map[int]int{1: 1, 2: 0} {
+	for _, c := range []struct{ atStart, limit, wantDead int }{{1, 1, 1}, {2, 2, 0}, {1, 2, 0}} {
+		limit, wantDead := c.limit, c.wantDead
 		inBubble(t, func(t *testing.T, h *harness) {
-			h.setReceiveLimit(limit)
+			h.setReceiveLimit(c.atStart)
 			s := h.openChecked()
+			h.setReceiveLimit(limit)
+			elapse(2 * time.Minute)
 			s.Describe().InheritIdentity(func(m *queue.Message) string { return `{"key":"` + string(m.Body) + `"}` })
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()

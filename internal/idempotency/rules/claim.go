@@ -56,7 +56,7 @@ func (m *stateMachine) newRecord(e Claim) *store.Record {
 			RepeatableJob: e.isRepeatableJob(), Name: e.RecoveryName,
 		},
 		Lease: store.Lease{
-			Trace: e.Trace, Owner: e.Owner, Fence: m.now.UnixMilli(), LockedUntil: m.nowPlus(m.Lease),
+			Trace: e.Trace, Owner: e.Owner, Fence: m.now.UnixMilli(), LockedUntil: m.leaseEnd(m.Lease),
 			HeartbeatAt: m.laterNow, ClaimedAt: m.now,
 		},
 		Retry:      store.Retry{Attempt: 1, FirstAttemptAt: m.now},
@@ -188,7 +188,7 @@ func (m *stateMachine) startNextAttempt(next *store.Record, e Claim) *store.Reco
 	if i := interruptedStepIndex(next); i >= 0 {
 		next.Steps[i].DeclineReason = "" // The provider rejected an earlier request, but may accept the next one.
 	}
-	next.Lease.LockedUntil = m.nowPlus(m.Lease)
+	next.Lease.LockedUntil = m.leaseEnd(m.Lease)
 	next.Lease.HeartbeatAt = m.laterNow
 	next.Lease.ClaimedAt = m.now
 	if next.Retry.FirstAttemptAt.IsZero() {

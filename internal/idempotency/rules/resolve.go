@@ -129,7 +129,7 @@ func (m *stateMachine) grantReconcileLease(next *store.Record, e BeginReconcile)
 		next.Reconcile.Owner = e.Token
 		next.Reconcile.Voids = e.VoidsKeys
 	}
-	next.Reconcile.Until = m.nowPlus(e.Lease)
+	next.Reconcile.Until = m.leaseEnd(e.Lease)
 	return next
 }
 

@@ -158,8 +158,8 @@ func mayHaveUnrecordedEffect(rec *store.Record) bool {
 	return rec.Recovery.Mode == store.Rerun && (hasStartedStep(rec) || len(rec.Steps) == 0 && skipsFirstStepWrite(rec))
 }
 
-// nowPlus returns the end of a lease that begins now, by the later clock and to the millisecond.
-func (m *stateMachine) nowPlus(lease time.Duration) time.Time {
+// leaseEnd returns the end of a lease that begins now, by the later clock and to the millisecond.
+func (m *stateMachine) leaseEnd(lease time.Duration) time.Time {
 	return m.laterNow.Add(lease).Truncate(time.Millisecond)
 }
 

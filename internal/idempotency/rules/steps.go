@@ -51,7 +51,7 @@ func (m *stateMachine) startStep(e StartStep) Decision {
 	if why := checkStepCanStart(next.Steps, e); why != "" {
 		return m.reject(why)
 	}
-	next.Lease.LockedUntil = m.nowPlus(m.Lease)
+	next.Lease.LockedUntil = m.leaseEnd(m.Lease)
 	i := stepIndex(next.Steps, e.Step)
 	if i < 0 {
 		i = len(next.Steps)
