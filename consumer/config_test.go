@@ -12,7 +12,6 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
@@ -63,10 +62,6 @@ func TestNewRejects(t *testing.T) {
 		"lease too short": {
 			"pay", func(c *consumer.Config) { c.Dedupe.Lease = 50 * time.Millisecond }, "Lease is 50ms",
 		},
-		"select of a raw body": {"pay", func(c *consumer.Config) {
-			c.Dedupe.Fingerprint.Format = fingerprint.Raw
-			c.Dedupe.Fingerprint.Select = "/a"
-		}, "Raw"},
 		"skew margin too small": {
 			"pay", func(c *consumer.Config) { c.Dedupe.MaxClockSkew = time.Second }, "MaxClockSkew",
 		},
@@ -261,15 +256,13 @@ func TestKindsOfHandlers(t *testing.T) {
 		name     string
 		handler  func(*harness) consumer.Handler
 		volatile []string
-		same     bool // whether another spelling of one JSON value is the same request
 	}{
-		{"JSON", func(h *harness) consumer.Handler { return consumer.JSON(h.CountAndHandle) }, nil, true},
-		{"Decode", func(h *harness) consumer.Handler { return consumer.Decode(decode, h.CountAndHandle) }, nil, false},
+		{"JSON", func(h *harness) consumer.Handler { return consumer.JSON(h.CountAndHandle) }, nil},
+		{"Decode", func(h *harness) consumer.Handler { return consumer.Decode(decode, h.CountAndHandle) }, nil},
 		{
 			"Decode with volatile members",
 			func(h *harness) consumer.Handler { return consumer.Decode(decode, h.CountAndHandle) },
 			[]string{"/sent"},
-			true,
 		},
 		{"Raw", func(h *harness) consumer.Handler {
 			return consumer.Raw(
@@ -280,7 +273,7 @@ func TestKindsOfHandlers(t *testing.T) {
 					s, err := h.CountAndHandle(ctx, op, order{})
 					return dedupe.Result{Body: []byte(s)}, err
 				})
-		}, nil, false},
+		}, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
@@ -298,8 +291,8 @@ func TestKindsOfHandlers(t *testing.T) {
 				elapse(time.Second)
 				running.Stop()
 				h.WantRuns("k", 1)
-				if got := len(h.Queue.DeadLetters()) == 0; got != c.same {
-					t.Errorf("another spelling is the same request: %v, want %v", got, c.same)
+				if dead := h.Queue.DeadLetters(); len(dead) > 0 {
+					t.Errorf("got the dead letters %+v, want another spelling to be the same request", dead)
 				}
 			})
 		})

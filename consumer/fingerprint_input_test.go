@@ -142,6 +142,27 @@ func TestUSR08_UnknownSchemeIsDeadLetteredAfterAWait(t *testing.T) {
 	})
 }
 
+func TestRawAndDecodeCompareABodyThatIsNotJSONByItsBytes(t *testing.T) {
+	inBubble(t, func(t *testing.T, h *harness) {
+		decode := consumer.Decode(func(*queue.Message) (order, error) { return order{}, nil }, h.CountAndHandle)
+		raw := consumer.Raw(func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) (dedupe.Result, error) {
+			_, err := h.CountAndHandle(ctx, op, order{})
+			return dedupe.Result{}, err
+		})
+		h.Queue.Send(message("bytes", "\x08\x01"))
+		h.deploy(decode)
+		h.Queue.Send(message("bytes", "\x08\x01"))
+		h.deploy(raw)
+		if dead := h.Queue.DeadLetters(); len(dead) > 0 {
+			t.Errorf("got the dead letters %+v, want none", dead)
+		}
+		h.Queue.Send(message("bytes", "\x08\x02"))
+		h.deploy(raw)
+		h.WantDeadLetter("m-bytes", deadletter.KeyReuse)
+		h.WantRuns("bytes", 1)
+	})
+}
+
 func TestUSR12_BodyWithTwoAmountsIsDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.Send(message("k", `{"amount":1,"Amount":900}`))

@@ -38,7 +38,7 @@ func TestConfigReportsEveryProblem(t *testing.T) {
 	_, err := dedupe.NewClient(nil, dedupe.Config{
 		Window: -1, Lease: -1, MaxClockSkew: time.Second, MaxAttempts: -1, MaxResultBytes: -1,
 		ReplayHeaders: []string{"set-cookie", "Keep-Alive"}, KeyCharacters: "\n",
-		Fingerprint: fingerprint.Config{Format: 9},
+		Fingerprint: fingerprint.Config{Select: "no slash"},
 	})
 	if err == nil {
 		t.Fatal("a client was built")

@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,7 +25,7 @@ func wantAction(t *testing.T, client *dedupe.Client, err error, want dedupe.Acti
 	t.Helper()
 	reply, err := dedupetest.Do(t.Context(), client, key, hundred, give(receipt{"r1"}, err))
 	if reply.Action != want || want == dedupe.ActionRetry && reply.RetryAfter <= 0 {
-		t.Errorf("got %+v, %v; want Action %d, and a wait before a retry", reply, err, want)
+		t.Errorf("got %+v, %v; want %v, and a wait before a retry", reply, err, want)
 	}
 	return reply
 }
@@ -63,7 +65,7 @@ func TestUSR24_DoSaysHowLongToWait(t *testing.T) {
 			}
 		}
 		ln.SetPersistentFault(dedupetest.LoseRequest)
-		wantWait(nil, 30*time.Second)
+		wantWait(nil, time.Second)
 		ln.SetPersistentFault(dedupetest.NoFault)
 		wantWait(dedupe.RetryAfter(dedupe.NotCommitted(errors.New("busy")), 3*time.Hour), 3*time.Hour)
 		claim(t, client, string(hundred))
@@ -125,17 +127,52 @@ func TestUSR24_PaidWithoutAUsableResultIsDeleted(t *testing.T) {
 
 func TestUSR09_DoTellsRequestsApartOrRejectsThem(t *testing.T) {
 	t.Parallel()
-	for format, want := range map[fingerprint.Format]error{
-		fingerprint.JSON: fingerprint.ErrMalformed, fingerprint.Raw: dedupe.ErrKeyReuse,
+	protobuf := "\n{" + strings.Repeat("x", 123) // Its first field has 123 bytes, so it begins like JSON.
+	for name, c := range map[string]struct {
+		first, second string
+		volatile      []string
+		want          error
+	}{
+		"the same bytes":      {first: protobuf, second: protobuf},
+		"the same JSON value": {first: `{"a":1,"b":2}`, second: `{"b":2, "a":1}`},
+		"other bytes":         {first: "\"a\xff\"", second: "\"a\xfe\"", want: dedupe.ErrKeyReuse},
+		"bytes after JSON":    {first: `{}`, second: protobuf, want: dedupe.ErrKeyReuse},
+		"JSON after bytes":    {first: protobuf, second: `{}`, want: dedupe.ErrKeyReuse},
+		"bytes with Volatile": {first: `{}`, second: "text", volatile: []string{"/a"}, want: fingerprint.ErrMalformed},
 	} {
-		cfg := dedupe.Config{Fingerprint: fingerprint.Config{Format: format}}
-		bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
-			_, _ = dedupetest.Do(t.Context(), client, key, []byte("\"a\xff\""), give(receipt{}, nil))
-			reply, err := dedupetest.Do(t.Context(), client, key, []byte("\"a\xfe\""), neverRun(t))
-			if !errors.Is(err, want) || reply.Action != dedupe.ActionDeadLetter {
-				t.Errorf("got %+v, %v; want ActionDeadLetter and %v", reply, err, want)
-			}
+		t.Run(name, func(t *testing.T) {
+			cfg := dedupe.Config{Fingerprint: fingerprint.Config{Volatile: c.volatile}}
+			bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
+				_, err := dedupetest.Do(t.Context(), client, key, []byte(c.first), give(receipt{}, nil))
+				if err != nil {
+					t.Fatal(err)
+				}
+				reply, err := dedupetest.Do(t.Context(), client, key, []byte(c.second), neverRun(t))
+				if !errors.Is(err, c.want) || (reply.Action == dedupe.ActionDeadLetter) != (c.want != nil) {
+					t.Errorf("got %+v, %v; want %v, and a dead letter only with an error", reply, err, c.want)
+				}
+			})
 		})
+	}
+}
+
+func TestDoBacksOffFromOneSecond(t *testing.T) {
+	t.Parallel()
+	bubble(t, dedupe.AtLeastOnce(), dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
+		for longest := time.Second; longest < 10*time.Minute; longest *= 2 {
+			got := wantAction(t, client, errors.New("busy"), dedupe.ActionRetry).RetryAfter
+			if got < longest/2 || got > longest {
+				t.Errorf("got a wait of %v, want %v to %v", got, longest/2, longest)
+			}
+		}
+	})
+}
+
+func TestActionPrintsItsName(t *testing.T) {
+	t.Parallel()
+	got := fmt.Sprint(dedupe.ActionRetry, dedupe.ActionAck, dedupe.ActionDeadLetter, dedupe.Action(7))
+	if want := "retry ack dead_letter Action(7)"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
@@ -194,7 +231,7 @@ func TestDoBacksOffAfterARepeatedCrash(t *testing.T) {
 		}
 		reply, err := do()
 		if !errors.Is(err, dedupe.ErrNotAllowed) || reply.Action != dedupe.ActionRetry ||
-			reply.RetryAfter < time.Minute || reply.RetryAfter > 2*time.Minute {
+			reply.RetryAfter < time.Second || reply.RetryAfter > 2*time.Second {
 			t.Errorf("got %+v and %v, want a retry after the second attempt's backoff", reply, err)
 		}
 		if reply, err = do(); err != nil || reply.Value != "done" {

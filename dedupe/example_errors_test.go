@@ -81,8 +81,8 @@ func ExampleRetryAfter() {
 	}
 	key := dedupe.Key{Operation: "refund", ID: "order-17"}
 	reply, _ := dedupe.Do(context.Background(), client, key, []byte(`{}`), dedupe.AtMostOnce(), refund)
-	fmt.Println(reply.Action == dedupe.ActionRetry, reply.RetryAfter)
-	// Output: true 1m30s
+	fmt.Println(reply.Action, reply.RetryAfter)
+	// Output: retry 1m30s
 }
 
 // This bank stores a rejection under its key, so the retry needs another key.

@@ -182,7 +182,7 @@ func openInPlace(m *queue.Message) (string, error) {
 // It decodes anew after an outage of the store. A duplicate that older rules knew is fingerprinted after the decoder.
 func TestDecoderMayWorkInPlace(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		rules := fingerprint.Config{Format: fingerprint.Raw}
+		var rules fingerprint.Config
 		work := func(id string, during func()) {
 			c, err := workertest.NewConsumer(workertest.Operation, h.Queue, h.Store,
 				consumer.Decode(openInPlace, func(ctx context.Context, op *dedupe.Operation, _ string) (string, error) {
@@ -207,7 +207,7 @@ func TestDecoderMayWorkInPlace(t *testing.T) {
 			elapse(2 * time.Second)
 			h.Store.FailAllCalls(nil)
 		})
-		rules = fingerprint.Config{Format: fingerprint.Raw, Version: "2", Previous: []fingerprint.Config{rules}}
+		rules = fingerprint.Config{Version: "2", Previous: []fingerprint.Config{rules}}
 		work("third", func() {})
 		h.WantRuns("a", 1)
 		h.WantQueueEmpty()

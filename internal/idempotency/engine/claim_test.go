@@ -163,7 +163,7 @@ func TestClaimRejectsBadRequests(t *testing.T) {
 			t.Errorf("%s: got %v, %v; want %v", c.name, a.Outcome, err, c.want)
 		}
 	}
-	if _, err := dedupetest.EngineOf(client).NewClaimRequest(key, []byte("no JSON")); !errors.Is(err,
+	if _, err := dedupetest.EngineOf(client).NewJSONClaimRequest(key, "", []byte("no JSON")); !errors.Is(err,
 		fingerprint.ErrMalformed) {
 		t.Errorf("malformed body: got %v, want %v", err, fingerprint.ErrMalformed)
 	}

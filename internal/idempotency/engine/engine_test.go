@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
@@ -102,9 +103,11 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		add(err)
 		_, err = dedupetest.EngineOf(client).Claim(ctx, engine.ClaimRequest{Key: secret})
 		add(err)
-		_, err = dedupetest.EngineOf(client).NewClaimRequest(secret, []byte(body+card))
+		_, err = dedupetest.EngineOf(client).NewJSONClaimRequest(secret, "", []byte(body+card))
 		add(err)
-		_, err = dedupetest.Do(ctx, client, secret, []byte(body+card),
+		selecting := dedupe.Config{Fingerprint: fingerprint.Config{Select: "/a"}}
+		needsJSON := newClient(t, ln, dedupe.AtLeastOnce(), selecting)
+		_, err = dedupetest.Do(ctx, needsJSON, secret, []byte(body+card),
 			func(context.Context, *dedupe.Operation) (int, error) { return 0, nil })
 		add(err)
 

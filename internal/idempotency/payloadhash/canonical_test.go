@@ -99,8 +99,7 @@ func TestFPR08_InvalidUTF8(t *testing.T) {
 		`"\ud800"`, `"\udc00"`, `"\ud800\ud800"`, `"\ud800x"`, `"\ud800\u0041"`, `"\ud800\n"`, `{"\ud800":1}`,
 	)
 	wantEqual(t, d, `{"n":"�"}`, `{"n":"\ufffd"}`)
-	raw := newDigester(t, fingerprint.Config{Format: fingerprint.Raw})
-	wantDistinct(t, raw, "{\"n\":\"\xff\"}", "{\"n\":\"\xfe\"}", `{"n":"�"}`)
+	wantDistinctBodies(t, d, "{\"n\":\"\xff\"}", "{\"n\":\"\xfe\"}", `{"n":"�"}`)
 }
 
 func TestFPR10_NoUnicodeNormalisation(t *testing.T) {
@@ -223,28 +222,22 @@ func TestFPR20_TrailingDataAndOtherFormats(t *testing.T) {
 	wantRejected(t, d, notJSON...)
 	wantEqual(t, d, `{"a":1}`, "{\"a\":1}\n", "{\"a\":1} \t\r\n")
 
-	raw := newDigester(t, fingerprint.Config{Format: fingerprint.Raw})
-	wantDistinct(t, raw, append(notJSON, `{"a":1}`, "{\"a\":1}\n", "")...)
-	if a, b := digest(t, d, `{"a":1}`), digest(t, raw, `{"a":1}`); a[3:] == b[3:] {
-		t.Error("JSON and Raw: got one hash for one text, want two")
-	}
+	wantDistinctBodies(t, d, append(notJSON, `{"a":1}`, "")...)
 }
 
 func TestKAF10_NilEmptyAndNull(t *testing.T) {
 	t.Parallel()
-	for _, format := range []fingerprint.Format{fingerprint.JSON, fingerprint.Raw} {
-		d := newDigester(t, fingerprint.Config{Format: format})
-		seen := map[string]bool{}
-		for _, body := range [][]byte{nil, {}, []byte("null"), []byte(`""`)} {
-			got, err := d.Digest(payloadhash.Request{Body: body})
-			if err != nil {
-				t.Fatalf("format %d, Digest(%q) = %v", format, body, err)
-			}
-			seen[got] = true
+	d := newDigester(t, fingerprint.Config{})
+	seen := map[string]bool{}
+	for _, body := range [][]byte{nil, {}, []byte("null"), []byte(`""`)} {
+		got, err := d.Digest(payloadhash.Request{Body: body})
+		if err != nil {
+			t.Fatalf("Digest(%q) = %v", body, err)
 		}
-		if len(seen) != 4 {
-			t.Errorf("format %d: got %d digests, want 4", format, len(seen))
-		}
+		seen[got] = true
+	}
+	if len(seen) != 4 {
+		t.Errorf("got %d digests, want 4", len(seen))
 	}
 }
 
@@ -302,7 +295,7 @@ func TestLimits_Size(t *testing.T) {
 	if _, err := d.Digest(request(largest + " ")); !errors.Is(err, fingerprint.ErrMalformed) {
 		t.Errorf("got %v, want the body rejected", err)
 	}
-	digest(t, newDigester(t, fingerprint.Config{Format: fingerprint.Raw}), largest+" ")
+	wantDistinctBodies(t, d, largest, largest+" ", largest+"\n")
 }
 
 func TestError_Offset(t *testing.T) {

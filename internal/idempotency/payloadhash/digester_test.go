@@ -56,12 +56,11 @@ func TestScheme(t *testing.T) {
 	t.Parallel()
 	for want, cfg := range map[string]fingerprint.Config{
 		`1j`:                 {},
-		`1r`:                 {Format: fingerprint.Raw},
 		`1j\.v2`:             {Version: "v2"},
 		`1j-[\w-]{8}`:        {Volatile: []string{"/a"}},
 		`1j-[\w-]{8}\.a-b_C`: {Select: "/a", Version: "a-b_C"},
 		`1jh-[\w-]{8}`:       {Secret: secret},
-		`1rh-[\w-]{8}\.1`:    {Format: fingerprint.Raw, Secret: secret, Version: "1"},
+		`1jh-[\w-]{8}\.1`:    {Secret: secret, Version: "1"},
 	} {
 		d := newDigester(t, cfg)
 		got := digest(t, d, `{"a":{"b":1},"c":2}`)
@@ -79,7 +78,6 @@ func TestChangedRulesChangeTheScheme(t *testing.T) {
 	t.Parallel()
 	configs := []fingerprint.Config{
 		{Version: "1"},
-		{Version: "1", Format: fingerprint.Raw},
 		{Version: "1", Volatile: []string{"/a"}},
 		{Version: "1", Volatile: []string{"/b"}},
 		{Version: "1", Volatile: []string{"/a", "/b"}},
@@ -147,15 +145,14 @@ func TestDigestAs_UnknownScheme(t *testing.T) {
 func TestNew_JoinsProblems(t *testing.T) {
 	t.Parallel()
 	_, err := payloadhash.New(fingerprint.Config{
-		Format:   7,
 		Volatile: []string{"/ok", "no slash", "/a~2", "/a~", ""},
 		Select:   "/a/*",
 		Secret:   []byte{},
 		Version:  "a:b",
 		Previous: []fingerprint.Config{
 			{Secret: []byte("short")},
-			{Format: fingerprint.Raw, Select: "/a"},
-			{Version: strings.Repeat("v", 33), Previous: []fingerprint.Config{{Format: 7}}},
+			{Select: "no slash"},
+			{Version: strings.Repeat("v", 33), Previous: []fingerprint.Config{{Version: "a:b"}}},
 			{Select: "/data", Volatile: []string{"/other/x", "/data", "/data/*", "/*"}},
 		},
 	})
@@ -163,11 +160,11 @@ func TestNew_JoinsProblems(t *testing.T) {
 		t.Fatal("got no error")
 	}
 	for _, want := range []string{
-		"config.Format:", "config.Volatile[1]:", "config.Volatile[2]:",
+		"config.Volatile[1]:", "config.Volatile[2]:",
 		"config.Volatile[3]:", "config.Volatile[4]:", "config.Select:",
 		"config.Secret:", "config.Version:",
-		"config.Previous[0].Secret:", "config.Previous[1].Format:",
-		"config.Previous[2].Version:", "config.Previous[2].Previous[0].Format:",
+		"config.Previous[0].Secret:", "config.Previous[1].Select:",
+		"config.Previous[2].Version:", "config.Previous[2].Previous[0].Version:",
 		"config.Previous[3].Volatile[0]:", "config.Previous[3].Volatile[1]:",
 		"config.Previous[3].Volatile[2]:", "config.Previous[3].Volatile[3]:",
 	} {
@@ -252,17 +249,13 @@ type vector struct {
 		Body                            *string
 		BodyHex                         *string `json:"body_hex"`
 	}
-	Canonical    *string
-	CanonicalHex *string `json:"canonical_hex"`
-	Digest       string
+	Canonical *string
+	Digest    string
 }
 
 func (v vector) digester(tb testing.TB) *payloadhash.Digester {
 	tb.Helper()
 	cfg := fingerprint.Config{Select: v.Config.Select, Version: v.Config.Version, Volatile: v.Config.Volatile}
-	if v.Config.Format == "raw" {
-		cfg.Format = fingerprint.Raw
-	}
 	if v.Config.SecretHex != nil {
 		cfg.Secret = unhex(tb, *v.Config.SecretHex)
 	}
@@ -315,16 +308,22 @@ func TestVectors(t *testing.T) {
 		t.Run(v.Name, func(t *testing.T) {
 			t.Parallel()
 			d, r := v.digester(t), v.request(t)
+			if v.Config.Format == "raw" { // Any body is hashed like this to compare it with a record of bytes.
+				if got, err := d.DigestWithScheme(payloadhash.SchemeOf(v.Digest), r); err != nil || got != v.Digest {
+					t.Errorf("DigestWithScheme = %q, %v; want %q", got, err, v.Digest)
+				}
+				return
+			}
 			if got, err := d.Digest(r); err != nil || got != v.Digest {
 				t.Errorf("Digest = %q, %v; want %q", got, err, v.Digest)
 			}
+			if got, err := d.DigestAnyBody(r); err != nil || got != v.Digest {
+				t.Errorf("DigestAnyBody = %q, %v; want %q", got, err, v.Digest)
+			}
 			text, err := d.Canonical(r.Body)
 			want := ""
-			switch {
-			case v.Canonical != nil:
+			if v.Canonical != nil {
 				want = *v.Canonical
-			case v.CanonicalHex != nil:
-				want = string(unhex(t, *v.CanonicalHex))
 			}
 			if err != nil || string(text) != want {
 				t.Errorf("Canonical = %q, %v; want %q", text, err, want)
@@ -338,6 +337,52 @@ func TestVectors(t *testing.T) {
 				t.Errorf("Digest = %q, want an error", got)
 			}
 		})
+	}
+}
+
+// The rejected vectors cover ambiguous JSON, the limits, and bodies that Volatile or Select cannot use.
+func TestRejectedJSONIsComparedByItsBytesUnlessRulesNameMembers(t *testing.T) {
+	t.Parallel()
+	_, rejected := readVectors(t)
+	for _, v := range rejected {
+		d, r := v.digester(t), v.request(t)
+		got, err := d.DigestAnyBody(r)
+		if len(v.Config.Volatile) > 0 || v.Config.Select != "" {
+			if !errors.Is(err, fingerprint.ErrMalformed) {
+				t.Errorf("%s: got %q, %v; want ErrMalformed", v.Name, got, err)
+			}
+			continue
+		}
+		if want, _ := d.DigestWithScheme("1r", r); err != nil || got != want {
+			t.Errorf("%s: got %q, %v; want %q", v.Name, got, err, want)
+		}
+	}
+}
+
+func TestDigestOfBytesFollowsSecretVersionAndPrevious(t *testing.T) {
+	t.Parallel()
+	old := fingerprint.Config{Secret: secret, Version: "1"}
+	stored, err := newDigester(t, old).DigestAnyBody(request("text"))
+	scheme := payloadhash.SchemeOf(stored)
+	if err != nil || !payloadhash.IsHMAC(stored) || !strings.HasSuffix(scheme, ".1") {
+		t.Fatalf("got %q, %v; want an HMAC of version 1", stored, err)
+	}
+	d := newDigester(t, fingerprint.Config{Version: "2", Previous: []fingerprint.Config{old}})
+	if got, err := d.DigestWithScheme(scheme, request("text")); err != nil || got != stored {
+		t.Errorf("after the change: got %q, %v; want %q", got, err, stored)
+	}
+}
+
+// wantDistinctBodies wants a digest of its own for each body, whether or not it is JSON.
+func wantDistinctBodies(t *testing.T, d *payloadhash.Digester, bodies ...string) {
+	t.Helper()
+	seen := map[string]bool{}
+	for _, body := range bodies {
+		got, err := d.DigestAnyBody(request(body))
+		if err != nil || seen[got] {
+			t.Errorf("%.40q: got %q, %v; want a new digest", body, got, err)
+		}
+		seen[got] = true
 	}
 }
 

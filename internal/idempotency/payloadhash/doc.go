@@ -24,7 +24,7 @@
 // Tenant, operation, method and path are hashed as they are: nothing is folded,
 // trimmed or decoded.
 //
-// With JSON the content is the canonical form, and with Raw it is the body's bytes.
+// The content of a JSON body is its canonical form, and that of any other body is its bytes.
 //
 // Time is linear in the body's size, except for sorting members. Sorting copies an unsorted object at most once for
 // each level of nesting. Memory is a small multiple of the body's size.
@@ -37,7 +37,7 @@
 // The scheme in front of the colon names the rules that a digest was made by:
 //
 //	scheme  = "1" format [ "h" ] [ "-" tag ] [ "." version ]
-//	format  = "j" / "r"               ; JSON, Raw
+//	format  = "j" / "r"               ; JSON, raw bytes
 //	tag     = 8 base64url characters  ; of Volatile, Select, Secret; absent if none is set
 //	version = 1 to 32 of A-Z a-z 0-9 _ -
 //
