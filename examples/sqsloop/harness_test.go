@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"strconv"
 	"testing"
@@ -78,6 +79,19 @@ func (h *harness) create(name string) string {
 	out, err := h.sqs.CreateQueue(h.t.Context(), in)
 	h.must(err)
 	return *out.QueueUrl
+}
+
+// limitReceives gives the queue a redrive policy with this maxReceiveCount.
+func (h *harness) limitReceives(n int) {
+	dead, err := h.sqs.GetQueueAttributes(h.t.Context(), &sqs.GetQueueAttributesInput{
+		QueueUrl: &h.deadLetters, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameQueueArn},
+	})
+	h.must(err)
+	policy := fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":%d}`, dead.Attributes["QueueArn"], n)
+	_, err = h.sqs.SetQueueAttributes(h.t.Context(), &sqs.SetQueueAttributesInput{
+		QueueUrl: &h.queue, Attributes: map[string]string{"RedrivePolicy": policy},
+	})
+	h.must(err)
 }
 
 func (h *harness) send(key, body string) { h.sendWith(map[string]string{keyAttribute: key}, body) }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"strconv"
 	"strings"
 	"time"
 
@@ -18,7 +19,7 @@ const (
 	callTimeout       = 30 * time.Second // for one refund, or one call to SQS
 	receivePause      = 5 * time.Second  // after a receive has failed
 	pollSeconds       = 20               // the longest poll that SQS allows
-	visibilitySeconds = 120              // covers the refund, the writing of its outcome, and the delete
+	visibilityTimeout = 2 * time.Minute  // covers the refund, the writing of its outcome, and the delete
 	maxDelay          = 11 * time.Hour   // SQS hides a message for at most 12 hours after the receive
 	giveUpAfter       = 24 * time.Hour   // keep it below the queue's retention, after which SQS drops the message
 	maxAttributes     = 10               // of one SQS message
@@ -57,7 +58,8 @@ func (l *loop) receive(ctx context.Context) ([]types.Message, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	out, err := l.sqs.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
-		QueueUrl: &l.queue, MaxNumberOfMessages: 1, WaitTimeSeconds: pollSeconds, VisibilityTimeout: visibilitySeconds,
+		QueueUrl: &l.queue, MaxNumberOfMessages: 1, WaitTimeSeconds: pollSeconds,
+		VisibilityTimeout:           int32(visibilityTimeout.Seconds()),
 		MessageAttributeNames:       []string{"All"},
 		MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll},
 	})
@@ -76,7 +78,7 @@ func (l *loop) handle(ctx context.Context, m types.Message) {
 		reply.Action = dedupe.ActionDeadLetter
 	}
 	if err != nil {
-		log.WarnContext(ctx, "refund", "err", err, "dead_letter", reply.Action == dedupe.ActionDeadLetter)
+		log.WarnContext(ctx, "refund", "err", err, "action", reply.Action.String())
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -84,7 +86,7 @@ func (l *loop) handle(ctx context.Context, m types.Message) {
 	case dedupe.ActionAck:
 		err = l.delete(ctx, m)
 	case dedupe.ActionRetry:
-		err = l.delay(ctx, m, reply.RetryAfter)
+		err = l.delay(ctx, m, max(reply.RetryAfter, minDelay(m)))
 	case dedupe.ActionDeadLetter:
 		err = l.deadLetter(ctx, m)
 	}
@@ -96,6 +98,17 @@ func (l *loop) handle(ctx context.Context, m types.Message) {
 func (l *loop) delete(ctx context.Context, m types.Message) error {
 	_, err := l.sqs.DeleteMessage(ctx, &sqs.DeleteMessageInput{QueueUrl: &l.queue, ReceiptHandle: m.ReceiptHandle})
 	return err
+}
+
+// minDelay is 1, 4, 16 or more visibility timeouts, up to an hour. Each retry costs a receive, so waits of seconds
+// would use up the queue's maxReceiveCount in a short outage.
+func minDelay(m types.Message) time.Duration {
+	receives, _ := strconv.Atoi(m.Attributes["ApproximateReceiveCount"])
+	delay := visibilityTimeout
+	for ; receives > 1 && delay < time.Hour; receives-- {
+		delay *= 4
+	}
+	return min(delay, time.Hour)
 }
 
 // delay hides a message for d. It rounds up, so that the message does not return too soon.

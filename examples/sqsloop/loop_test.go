@@ -69,6 +69,31 @@ func TestUSR24_LoopWaitsForTheProvider(t *testing.T) {
 	})
 }
 
+// A plain loop leaves a failed message alone, so its fifth and last delivery comes after four visibility timeouts.
+func TestLoopOutlastsAPlainLoopWithFiveReceives(t *testing.T) {
+	const plainLoop = 4 * visibilityTimeout
+	for _, outage := range []time.Duration{40 * time.Second, plainLoop + time.Minute, 100 * time.Minute} {
+		t.Run(outage.String(), func(t *testing.T) {
+			onBothQueues(t, func(t *testing.T, h *harness) {
+				h.limitReceives(5)
+				back, paid := time.Now().Add(outage), 0
+				h.pay = func(context.Context, string, refund) (string, error) {
+					if time.Now().Before(back) {
+						return "", dedupe.NotCommitted(errors.New("down"))
+					}
+					paid++
+					return "re_1", nil
+				}
+				h.send("k", body)
+				h.work(2 * time.Hour)
+				if dead := len(h.server.Messages("dead" + h.suffix)); paid != 1 || dead != 0 {
+					t.Errorf("got %d refunds and %d dead letters, want 1 and 0", paid, dead)
+				}
+			})
+		})
+	}
+}
+
 func TestUSR24_LoopNeverRepeatsAnUnknownRefund(t *testing.T) {
 	onBothQueues(t, func(t *testing.T, h *harness) {
 		h.failure = errors.New("timeout")
@@ -121,7 +146,7 @@ func TestUSR24_ConsumerWithANewFieldTakesOverFromTheLoop(t *testing.T) {
 			Operation: "refund", Source: source, Store: h.store, Handler: pay, Recovery: dedupe.AtMostOnce(),
 		})
 		h.must(err)
-		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+		ctx, stop := context.WithTimeout(t.Context(), visibilityTimeout+time.Minute)
 		defer stop()
 		h.must(w.Run(ctx))
 		h.want(3, 0, 0)

@@ -1,4 +1,4 @@
-// Package clients_test runs third-party clients inside a step that no key protects.
+// Package clients_test runs third-party clients inside a step that no key protects, and in the Kafka loops of the docs.
 // It is a module, so that these clients stay out of users' builds.
 package clients_test
 

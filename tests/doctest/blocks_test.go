@@ -48,9 +48,9 @@ func _(
 		log.Warn("refund", "err", err)
 	}
 	switch reply.Action {
-	case dedupe.ActionAck: // DeleteMessage
-	case dedupe.ActionRetry: // ChangeMessageVisibility, to reply.RetryAfter
-	case dedupe.ActionDeadLetter: // SendMessage to the dead-letter queue, then DeleteMessage
+	case dedupe.ActionAck: // Delete the message, or commit its offset.
+	case dedupe.ActionRetry: // Try it again, after reply.RetryAfter at the earliest.
+	case dedupe.ActionDeadLetter: // Copy it to the dead-letter queue. Then delete or commit it.
 	}
 	return nil
 }

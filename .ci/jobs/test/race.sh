@@ -7,7 +7,7 @@ test_race() {
     store store/{memstore,dynamo,s3blob} \
     adapters/{memqueue,sqs,kafka} ops/{audit,audit/dynamoaudit,telemetry} localstack/awstest \
     tests/{e2e,verifyaws,killtest,costs,modelcheck,modelcheck/rollingdeploy,simulation,chaos} \
-    examples/{worker,production,quickstart,payout,sqsloop,checkout/shop}; do
+    examples/{worker,production,quickstart,payout,sqsloop,kafkaloop,checkout/shop}; do
     check "$package has tests" has_tests "$package"
   done
   go_test_race 'go test -race -short' -short work

@@ -1,0 +1,62 @@
+// Command kafkaloop shows dedupe.Do in a Kafka loop of your own. It sends each email once.
+// Copy the folder and replace sendEmail.
+//
+//	go run ./examples/kafkaloop BROKERS TABLE
+//
+// It needs the topics emails and emails.dead. docs/own-loop.md explains it, also for sarama and kafka-go.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+func main() {
+	if err := run(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+func run(args []string) error {
+	if len(args) != 2 {
+		return errors.New("usage: kafkaloop BROKERS TABLE")
+	}
+	brokers, tableName := strings.Split(args[0], ","), args[1]
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+
+	table := dynamo.Table(tableName)
+	if err := table.Check(ctx); err != nil {
+		return err
+	}
+	client, err := dedupe.NewClient(table, dedupe.Config{MaxAttempts: 10})
+	if err != nil {
+		return err
+	}
+
+	kafka, err := newKafkaClient(kgo.SeedBrokers(brokers...))
+	if err != nil {
+		return err
+	}
+	defer kafka.Close()
+	consume(ctx, kafka, &mailer{dedupe: client, send: sendEmail, log: slog.Default()})
+	return nil
+}
+
+// sendEmail stands for the call to your mail provider. An error is retried, unless it is dedupe.Permanent(err).
+func sendEmail(_ context.Context, e email) error {
+	fmt.Printf("sending %q to %q\n", e.ID, e.To)
+	return nil
+}
