@@ -33,7 +33,7 @@ func TestDoctorFindsEachMissingPermission(t *testing.T) {
 		{call: "GetItem", permission: "dynamodb:GetItem", wrong: true},
 		{call: "GetItem", flags: "--sample", permission: "dynamodb:GetItem", wrong: true},
 		{call: "PutItem", permission: "dynamodb:PutItem", wrong: true},
-		{call: "Query", permission: "dynamodb:Query", wrong: true},
+		{call: "Query", permission: "dynamodb:Query"},
 		{call: "Scan", permission: "dynamodb:Scan"},
 		{call: "DescribeTable", permission: "dynamodb:DescribeTable"},
 		{call: "DescribeTimeToLive", permission: "dynamodb:DescribeTimeToLive"},

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	ddb "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
@@ -335,14 +334,7 @@ func queryingIsDenied(d *drill) {
 
 func theIndexIsMissing(d *drill) {
 	d.env["CLAIMONCE_TABLE"] = "bare"
-	_, err := dynamodb.NewFromConfig(d.aws()).CreateTable(d.t.Context(), &dynamodb.CreateTableInput{
-		TableName: new("bare"), BillingMode: ddb.BillingModePayPerRequest,
-		KeySchema:            []ddb.KeySchemaElement{{AttributeName: new("id"), KeyType: ddb.KeyTypeHash}},
-		AttributeDefinitions: []ddb.AttributeDefinition{{AttributeName: new("id"), AttributeType: "S"}},
-	})
-	if err != nil {
-		d.t.Fatal(err)
-	}
+	d.createTableWithoutIndex("bare")
 	wantTexts(d.t, d.types("table check", exitFailed), "attention")
 	d.types("list", exitFailed)
 	d.sees("table create", "added")

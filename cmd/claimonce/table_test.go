@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	ddb "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -34,6 +35,42 @@ func TestTableCheckSaysWhatItCouldNotCheck(t *testing.T) {
 				t.Errorf("%s is denied: got %q, want a note that names it", denied, out)
 			}
 		})
+	}
+}
+
+func TestTableWithoutTheIndexIsAcceptedWithANote(t *testing.T) {
+	onCall(t, func(t *testing.T, h *harness) {
+		newWard(h).open()
+		tables := dynamodb.NewFromConfig(h.aws())
+		h.env["CLAIMONCE_TABLE"] = "bare"
+		h.createTableWithoutIndex("bare")
+		_, err := tables.UpdateTimeToLive(t.Context(), &dynamodb.UpdateTimeToLiveInput{
+			TableName:               new("bare"),
+			TimeToLiveSpecification: &ddb.TimeToLiveSpecification{AttributeName: new("expires_at"), Enabled: new(true)},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		wantTexts(t, h.does("table check", 0), "note: it has no index", "only a Job under AtLeastOnce")
+		wantTexts(t, h.does("doctor -o refund --queue refunds", 0), "no index", "only a Job under AtLeastOnce")
+		wantTexts(t, h.does("list --attention --json", exitFailed), "cannot tell what needs attention")
+		h.server.ResetCalls()
+		h.does("list --state unknown", 0)
+		if h.server.CallCount("Scan") == 0 {
+			t.Error("got no scan for the unknown outcomes")
+		}
+	})
+}
+
+func (h *harness) createTableWithoutIndex(name string) {
+	h.t.Helper()
+	_, err := dynamodb.NewFromConfig(h.aws()).CreateTable(h.t.Context(), &dynamodb.CreateTableInput{
+		TableName: &name, BillingMode: ddb.BillingModePayPerRequest,
+		KeySchema:            []ddb.KeySchemaElement{{AttributeName: new("id"), KeyType: ddb.KeyTypeHash}},
+		AttributeDefinitions: []ddb.AttributeDefinition{{AttributeName: new("id"), AttributeType: "S"}},
+	})
+	if err != nil {
+		h.t.Fatal(err)
 	}
 }
 

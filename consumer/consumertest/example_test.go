@@ -36,7 +36,7 @@ func Example() {
 	// mail to ann@example.com
 	// completed
 	// dead-lettered
-	// operation_failed no address
+	// permanent no address
 }
 
 // With routes, the type of each message picks its handler.

@@ -31,49 +31,29 @@ func exhaust(t *testing.T, records store.Store, recovery dedupe.Recovery, id int
 	})
 }
 
-// firstUnreadable cannot load the record with the id 0.
-type firstUnreadable struct{ store.Store }
-
-func (u firstUnreadable) Load(ctx context.Context, key store.Key) (store.Record, error) {
-	if key == keyOf(0) {
-		return store.Record{}, store.ErrCorrupt
-	}
-	return u.Store.Load(ctx, key)
-}
-
-func TestOnlyAFewExhaustedJobsAreNotUrgent(t *testing.T) {
+func TestExhaustedOperationNeedsAnOperatorUnlessOnlyAJobHasRunIt(t *testing.T) {
 	t.Parallel()
 	job, sameKey := dedupe.AtLeastOnce(), dedupe.SameKey(24*time.Hour)
 	type runs = []dedupe.Recovery
 	for name, c := range map[string]struct {
-		records, needsOperator int
-		runs                   runs
-		unreadable             bool
+		runs   runs
+		listed int
 	}{
-		"nine jobs":          {records: 9, runs: runs{job}},
-		"ten jobs":           {records: 10, needsOperator: 10, runs: runs{job}},
-		"a redriven job":     {records: 1, runs: runs{job, job}},
-		"SameKey":            {records: 1, needsOperator: 1, runs: runs{sameKey}},
-		"AtMostOnce":         {records: 1, needsOperator: 1, runs: runs{dedupe.AtMostOnce()}},
-		"SameKey in between": {records: 1, needsOperator: 1, runs: runs{job, sameKey, job}},
-		"one is unreadable":  {records: 2, needsOperator: 1, runs: runs{job}, unreadable: true},
+		"a job":              {runs{job}, 0},
+		"a redriven job":     {runs{job, job}, 0},
+		"SameKey":            {runs{sameKey}, 1},
+		"AtMostOnce":         {runs{dedupe.AtMostOnce()}, 1},
+		"SameKey in between": {runs{job, sameKey, job}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				records := store.Store(memstore.New())
-				for id := range c.records {
-					for _, recovery := range c.runs {
-						exhaust(t, records, recovery, id)
-					}
-				}
-				if c.unreadable {
-					records = firstUnreadable{records}
+				records := memstore.New()
+				for _, recovery := range c.runs {
+					exhaust(t, records, recovery, 0)
 				}
 				for _, b := range sharedBacklogs(t, newClient(t, records, job), job) {
-					hasAge := !b.ListedSince.IsZero()
-					if b.NeedsOperator != c.needsOperator || b.ExhaustedJobs != c.records-c.needsOperator ||
-						hasAge != (c.needsOperator > 0) {
-						t.Errorf("got %+v, want %d of %d records left to operators", b, c.needsOperator, c.records)
+					if b.Listed != c.listed || b.NeedsOperator != c.listed {
+						t.Errorf("got %+v, want %d records left to operators", b, c.listed)
 					}
 				}
 			})

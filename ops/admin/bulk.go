@@ -100,8 +100,8 @@ func (c *Client) PlanBulk(ctx context.Context, list KeyList, d Decision, opts Ba
 	return bulkDecisionFromTriage(plan), err
 }
 
-// PlanExhausted previews the termination of one operation's jobs that have used up their attempts, the longest waiting
-// first. Until its record expires, a terminated job does not run again unless an operator allows a retry.
+// PlanExhausted previews the termination of one operation's records that are listed as exhausted, the longest waiting
+// first. Until its record expires, a terminated operation does not run again unless an operator allows a retry.
 //
 // It skips every record that is partially completed, in doubt or running, or has unsent messages. A plain error under
 // [dedupe.AtLeastOnce] is not in doubt, because that recovery declares a repeat harmless.

@@ -52,7 +52,7 @@
 // Then redrive their messages. done.Skipped names each record that is in another phase, or has changed since the list
 // was made. So a second run of the same list retries nothing twice.
 //
-// Exhausted jobs, which have used all their attempts, never expire, so they pile up.
+// Operations that have used all their attempts never expire, unless they are a consumer.Job under AtLeastOnce.
 // [Client.PlanExhausted] previews their termination, and needs no list.
 //
 // # Compare a statement

@@ -188,6 +188,14 @@ func TestAPartiallyReadAttentionListIsNoAllClear(t *testing.T) {
 	})
 }
 
+func TestTableWithoutTheIndexIsNeitherAnErrorNorAnAllClear(t *testing.T) {
+	scene(t, func(_ *testing.T, w *testEnv) {
+		w.Store.ListErr = store.ErrNoIndex
+		w.OpenPage("").WantHTML("This table has no attention list", "cannot show unknown outcomes").
+			WantAbsent("list is empty").WantAbsent("needs you").WantAbsent("Cannot tell")
+	})
+}
+
 // addUnsent stores a producer's record with one unsent message.
 func addUnsent(w *testEnv, id string) {
 	w.EditRecord("order-17", func(r *store.Record) {

@@ -78,11 +78,9 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 		change func(*table)
 		want   []string
 	}{
-		"nothing": {func(*table) {}, nil},
-		"its key": {func(d *table) { d.key = "pk" }, []string{"its key is pk (S, HASH), not id (S, HASH)"}},
-		"no index": {func(d *table) { d.index = "" }, []string{
-			"it has no index attention", "attention_shard (S, HASH) and attention_at (N, RANGE)",
-		}},
+		"nothing":  {func(*table) {}, nil},
+		"its key":  {func(d *table) { d.key = "pk" }, []string{"its key is pk (S, HASH), not id (S, HASH)"}},
+		"no index": {func(d *table) { d.index = "" }, []string{"has no index", "claimonce table create"}},
 		"index without sort key": {
 			func(d *table) { d.index = "attention_shard S" },
 			[]string{"the keys of its index attention are attention_shard (S, HASH), not"},
@@ -122,6 +120,9 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 				if !strings.Contains(err.Error(), part) {
 					t.Errorf("got %v\nwant it to say %q", err, part)
 				}
+			}
+			if errors.Is(err, store.ErrNoIndex) != (name == "no index") {
+				t.Errorf("got %v, want ErrNoIndex only if nothing else is wrong", err)
 			}
 		})
 	}
@@ -285,8 +286,8 @@ func TestListOfAMissingIndexIsASetupError(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.List(t.Context(), store.Query{Attention: true}); !errors.Is(err, store.ErrMisconfigured) {
-		t.Errorf("got %v, want ErrMisconfigured", err)
+	if _, err := s.List(t.Context(), store.Query{Attention: true}); !errors.Is(err, store.ErrNoIndex) {
+		t.Errorf("got %v, want ErrNoIndex", err)
 	}
 }
 

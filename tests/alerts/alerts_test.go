@@ -158,14 +158,14 @@ func TestOneExhaustedJobMakesATicketAndNoPage(t *testing.T) {
 			if len(rec.alarms) > 0 {
 				t.Errorf("got alarms in the minutes %v, want none", rec.alarms)
 			}
-			ticket := alarmtest.ReadTerraformAlarms(t, "function_alarms.tf")["exhausted_jobs"]
+			ticket := alarmtest.ReadTerraformAlarms(t, "alarms.tf")["dead_letters"]
 			if on == onLambda && !ticket.Fires(rec.cloudWatch, rec.ended) {
 				t.Error("got no ticket")
 			}
 			if on != onLambda && *promtool != "" {
 				evaluate(t, rec, noPageUntil(rec.minutes), object{
-					"expr":        `count(ALERTS{severity="ticket", cause="exhausted", alertstate="firing"})`,
-					"eval_time":   fmt.Sprint(rec.minutes, "m"),
+					"expr":        `count(ALERTS{alertname="ClaimonceDeadLetters", alertstate="firing"})`,
+					"eval_time":   fmt.Sprint(warmUp+10, "m"),
 					"exp_samples": []object{{"labels": "{}", "value": 1}},
 				})
 			}

@@ -90,9 +90,12 @@ var incidents = map[string]play{
 	},
 	"An operation has used up its attempts":         {begin: alone(fails)},
 	"The provider is unavailable for one operation": {begin: alone(unavailable)},
-	"Ten jobs under `AtLeastOnce` have used up their attempts": {
-		prepare: (*harness).runJobs,
-		begin:   func(w *harness) { w.send(10, "acme", fails) },
+	"Many jobs use up their attempts, while most succeed": {
+		prepare: func(w *harness) {
+			w.runJobs()
+			w.traffic = 6
+		},
+		each: func(w *harness) { w.send(2, "acme", fails) },
 	},
 	"An operation's worker and message are both gone": {
 		prepare: func(w *harness) { w.recovery = dedupe.AtMostOnce() },

@@ -14,6 +14,7 @@ import (
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -149,6 +150,39 @@ func TestRetriesOutlastAnOutageOnAnOrdinaryQueue(t *testing.T) {
 			bank.sendRefunds()
 			w.awaitEmptyQueue()
 			w.note("dead letters of 20", float64(w.deadLetters()))
+		})
+	}
+}
+
+// The default of 50 attempts lasts less than seven hours, and here nobody could redrive a job after that.
+func TestJobWithoutADeadLetterQueueOutlastsAnOutageOfEightHours(t *testing.T) {
+	t.Parallel()
+	const jobs, lasts = 5, 8 * time.Hour
+	for _, platform := range []string{"worker", "Lambda", "plain loop"} {
+		title := "errors for eight hours, no dead-letter queue, " + platform
+		inCase(t, title, harnessConfig{noDeadLetterQueue: true, visibility: 300, heavy: true}, func(w *harness) {
+			w.providerErr = func(job) error {
+				if w.now() < lasts {
+					return workertest.ErrUnclassified
+				}
+				return nil
+			}
+			send := func(ctx context.Context, j job) error {
+				_, err := w.callProvider(ctx, "", j)
+				return err
+			}
+			cfg := consumer.Config{Handler: consumer.Job(send), Recovery: dedupe.AtLeastOnce()}
+			w.add(jobs, payment, "mail")
+			switch platform {
+			case "worker":
+				w.start(1, cfg)
+			case "Lambda":
+				w.invokeUntilEmpty(cfg, lasts+time.Hour)
+			default:
+				w.startPlainLoop(w.callProvider)
+			}
+			last := w.paidAt("mail", jobs, lasts+time.Hour)
+			w.atMost("minutes for the backlog", (last - lasts).Minutes(), 12)
 		})
 	}
 }

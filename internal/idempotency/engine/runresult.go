@@ -93,6 +93,7 @@ const (
 
 	MessageFailed // the operation has failed, or is terminated
 	// MessageDeclined: it was declined, but an earlier attempt may have taken effect; only an operator can tell.
+	// It is also the outcome of a repeatable job's permanent error, which needs no operator.
 	MessageDeclined
 	MessageExhausted           // its attempts are used up
 	MessageKeyReuse            // the key belongs to another request

@@ -61,6 +61,7 @@ func play(t *testing.T, script []byte) {
 		MaxClockSkew: 5 * time.Second, MaxAttempts: 1 + r.pick(3),
 		AttentionAfter: 10 * time.Minute, DownstreamKeyTTL: one(&r, 0, 5*time.Minute),
 	}
+	rules.UnlimitedJobAttempts = len(script) > 0 && script[0] >= 128
 	rec, now := store.Record{Key: key}, noon.Add(123456789)
 	for step := 0; len(r) > 0; step++ {
 		now = now.Add(one(&r, 0, time.Nanosecond, time.Second,

@@ -50,9 +50,9 @@ func checkNothingErased(rec, next store.Record, must func(bool, string)) {
 func checkTerminated(rec store.Record, ev rules.Event, next store.Record, must func(bool, string)) {
 	keepsDoubt := rules.EndedInDoubt(&next)
 	if rec.State != store.StateTerminated && next.State == store.StateTerminated {
-		_, fails := ev.(rules.FailPermanently)
+		failure, _ := ev.(rules.FailPermanently)
 		release, _ := ev.(rules.ReleaseClaim)
-		jobEnds := rec.Recovery.RepeatableJob && (fails || release.GivesUp)
+		jobEnds := rec.Recovery.RepeatableJob && (failure.GivesUp || release.GivesUp)
 		must(operatorOf(ev) != "" || jobEnds && keepsDoubt, "neither an operator nor a Job in doubt terminates it")
 		unverified := rec.State == store.StateRetryable && rec.MayHaveUnrecordedEffect() && !rec.InDoubt()
 		must(!unverified || keepsDoubt, "an unknown outcome ends although nobody has to ask the provider")

@@ -44,12 +44,14 @@ func violations(limits rules.Rules, rec store.Record, ev rules.Event, d rules.De
 	must(next.ExpiresAt.Nanosecond() == 0, "expires_at is not in whole seconds")
 	must(!d.Write || next.ExpiresAt.IsZero() || next.ExpiresAt.Equal(rec.ExpiresAt) ||
 		!next.ExpiresAt.Before(now.Add(max(limits.Window, limits.DownstreamKeyTTL))), "the retention is cut short")
-	must(next.State != store.StateInProgress || next.Retry.Attempt >= 1 && next.Retry.Attempt <= limits.MaxAttempts,
-		"it runs without or beyond the count of attempts")
+	must(next.State != store.StateInProgress || next.Retry.Attempt >= 1, "it runs without counting the attempt")
+	must(d.Outcome != outcome.Claimed || !d.Write || next.Retry.Attempt <= limits.MaxAttempts ||
+		limits.UnlimitedJobAttempts && rec.IsRepeatableJob(), "it runs beyond the count of attempts")
+	must(!isUnlistedJob(next) || !next.MayNeedAttention() && next.Attention.At.IsZero(), "a job is listed")
 	must(next.State != store.StateUnknown ||
 		next.Attention.Reasons&store.AttentionUnknown != 0 && !next.Attention.At.IsZero(), "unknown, and on no list")
-	must(next.State != store.StateRetryable || !next.Attention.At.IsZero() || !d.Write || isWithdrawn(ev),
-		"retryable, and on no list forever")
+	must(next.State != store.StateRetryable || !next.Attention.At.IsZero() || !d.Write || isWithdrawn(ev) ||
+		isUnlistedJob(next), "retryable, and on no list forever")
 	must(!next.Terminal() || !next.MayHaveUnrecordedEffect() && next.Attention.Reasons == 0,
 		"terminal, but in doubt or listed")
 	must(!isStranger(rec, ev) || !d.Write, "a stranger writes")
@@ -148,10 +150,19 @@ func checkOutage(next store.Record, must func(bool, string)) {
 	}
 	due := next.Retry.UnavailableSince.Add(4 * time.Hour)
 	must(next.State == store.StateRetryable || next.State == store.StateInProgress, "the outage outlasts the outcome")
-	must(!next.Attention.At.IsZero() && !next.Attention.At.After(due), "it is in an outage, and listed too late")
+	must(isUnlistedJob(next) || !next.Attention.At.IsZero() && !next.Attention.At.After(due),
+		"it is in an outage, and listed too late")
+}
+
+// isUnlistedJob reports whether r is an unfinished repeatable job whose outcome was never unknown.
+func isUnlistedJob(r store.Record) bool {
+	return r.IsRepeatableJob() && !r.Terminal() && r.Attention.Reasons&store.AttentionUnknown == 0
 }
 
 func mayExpire(r store.Record) bool {
+	if isUnlistedJob(r) {
+		return r.Downstream.VoidGeneration == 0
+	}
 	switch r.State {
 	case store.StateCompleted, store.StateFailed, store.StateTerminated:
 		return r.Downstream.VoidGeneration == 0 && !r.HasUnsentMessages()
@@ -232,6 +243,8 @@ func naiveClaim(limits rules.Rules, rec store.Record, c rules.Claim, now time.Ti
 		return outcome.Failed, rec.State
 	case rec.State == store.StateUnknown:
 		return outcome.Pending, rec.State
+	case rec.State == store.StateRetryable && c.MessageID != "" && c.MessageID == rec.Retry.ExhaustedMessageID:
+		return outcome.Exhausted, rec.State
 	case rec.State == store.StateRetryable:
 		return naiveRerun(limits, rec, c, rec.MayHaveUnrecordedEffect(), tooLate)
 	case c.Owner == rec.Lease.Owner:
@@ -256,12 +269,14 @@ func naiveRerun(
 	started := named || rec.Partial() || crashedCall
 	mayLackSteps := c.IsJob || c.HandlerKind == store.HandlerPlain && rec.Recovery.HandlerKind != store.HandlerPlain
 	untouched := rec.Retry.Restarts == 0 && !rec.Partial() && !doubt
+	limited := !limits.UnlimitedJobAttempts || !rec.IsRepeatableJob()
 	switch {
 	case !c.RunDeadline.IsZero() && rec.CreatedAt.After(c.RunDeadline) && (untouched || rec.Imported):
 		return outcome.NotAllowed, rec.State
 	case doubt && tooLate, onlyTheKey && !sameKey:
 		return outcome.Pending, store.StateUnknown
-	case rec.Retry.Attempt >= limits.MaxAttempts, started && mayLackSteps && rec.Retry.Attempt+1 == limits.MaxAttempts:
+	case limited && rec.Retry.Attempt >= limits.MaxAttempts,
+		started && mayLackSteps && rec.Retry.Attempt+1 == limits.MaxAttempts:
 		return outcome.Exhausted, store.StateRetryable
 	case started && mayLackSteps, rec.State == store.StateInProgress && rec.ReasonCode == store.ReasonCrashed:
 		return outcome.NotAllowed, store.StateRetryable

@@ -130,9 +130,9 @@ func endCases() []stepCase {
 			"applied → unknown: attention unknown",
 		},
 		{
-			"In mode rerun, a job ends even after an attempt in doubt, but as terminated",
+			"A repeatable job is only exhausted, even after an attempt in doubt",
 			with(running(store.Rerun), doubtful, repeatableJob), job,
-			"applied → terminated: code job_may_have_effect, not doubtful",
+			"exhausted → retryable: attempt 0, may expire",
 		},
 		{
 			"In mode no_rerun, it does not", with(running(store.NoRerun), doubtful), job,

@@ -9,7 +9,7 @@ import (
 
 // This file has the changes of state that several events share. Each function changes next in place, and returns it.
 // Besides the state, they decide when the record expires, and whether it is on the attention list, which shows
-// unresolved operations to operators.
+// unresolved operations to operators. A repeatable job is exempt from both: see unlistJob.
 
 // Retention returns how long rec is kept after its end: for the window, or for the longest key TTL if that is longer.
 //
@@ -170,7 +170,7 @@ func (m *stateMachine) toExhausted(next *store.Record, reason string) *store.Rec
 
 // retryOrExhaust is a release after a run that counts as an attempt.
 func (m *stateMachine) retryOrExhaust(next *store.Record, reason string, delay time.Duration) Decision {
-	if next.Retry.Attempt >= m.MaxAttempts {
+	if !m.hasAttemptsLeft(next) {
 		return m.decideWrite(m.toExhausted(next, reason), outcome.Exhausted)
 	}
 	return m.decideWrite(m.toRetryable(next, reason, delay), outcome.Applied)
@@ -198,5 +198,5 @@ func IsGivenUp(rec *store.Record) bool {
 // failure is part of an outage, which costs no attempt for [OutageGracePeriod]. A step that has completed or was
 // declined ends an outage, so the record must include this attempt's steps: see [WithStepOutcomes].
 func (r Rules) IsLastAttempt(rec *store.Record, unavailable bool, now time.Time) bool {
-	return rec.Retry.Attempt >= r.MaxAttempts && (!unavailable || !inOutageGracePeriod(rec, now))
+	return !r.hasAttemptsLeft(rec) && (!unavailable || !inOutageGracePeriod(rec, now))
 }

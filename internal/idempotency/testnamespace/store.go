@@ -34,7 +34,7 @@ func (n *Namespace) WrapStore(ctx context.Context, records store.Store) (*Namesp
 		return nil, errors.New("UseConfiguredStore is set, but the config has no Store; give it one on a test database")
 	}
 	if check := records.Describe().Check; check != nil {
-		if err := check(ctx); err != nil {
+		if err := check(ctx); err != nil && !errors.Is(err, store.ErrNoIndex) { // A job's table needs none.
 			return nil, err
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -172,6 +173,48 @@ func TestPolicyOfTheWorker(t *testing.T) {
 		old.CreatedAt = ancient
 		record(standard, dynamo.Config{}, old, refund, "plain-0", "too-old")
 		iamtest.WantExactPolicy(h.T, "worker", calls, named, *rewrite)
+	})
+}
+
+// The worker tries a query and a scan when it starts, and goes on without them.
+func TestPolicyOfAJob(t *testing.T) {
+	inBubble(t, func(h *harness) {
+		url := iamtest.CreateQueuesLikeTerraform(h.T, h.queues, "refunds")
+		h.send(url, "plain-1", "plain-1", "slow-1", "declined-1", "lost-1", "")
+		h.server.ResetCalls()
+		h.server.Inject(awstest.FailBefore("Query", http.StatusBadRequest, "AccessDeniedException"))
+		h.server.Inject(awstest.FailBefore("Scan", http.StatusBadRequest, "AccessDeniedException"))
+		source, err := sqs.New(h.queues, url, sqs.Config{})
+		if err != nil {
+			h.Fatal(err)
+		}
+		job := consumer.Job(func(ctx context.Context, _ int) error {
+			kind, _, _ := strings.Cut(consumer.KeyFromContext(ctx).ID, "-")
+			_, err := pay(kind)
+			return err
+		})
+		c, err := workertest.NewConsumer("refund", source, h.store(dynamo.Config{}), job,
+			consumer.Config{Recovery: dedupe.AtLeastOnce(), MaxAttempts: 2})
+		if err != nil {
+			h.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(h.Context(), 10*time.Minute)
+		defer cancel()
+		if err := c.Run(ctx); err != nil {
+			h.Fatal(err)
+		}
+		all := h.server.Calls()
+		allowed := slices.DeleteFunc(slices.Clone(all), func(c awstest.Call) bool {
+			return c.Operation == "Query" || c.Operation == "Scan"
+		})
+		if denied := len(all) - len(allowed); denied > 2 {
+			h.Errorf("got %d denied calls, want at most those of the start", denied)
+		}
+		left, dead := len(h.server.Messages("refunds")), len(h.server.Messages("refunds-dlq"))
+		if left != 0 || dead != 3 {
+			h.Errorf("got %d messages and %d dead letters, want 0 and 3", left, dead)
+		}
+		iamtest.WantExactPolicy(h.T, "job", allowed, named, *rewrite)
 	})
 }
 

@@ -1,5 +1,7 @@
 # Each worker gets a policy for its own queues and its own keys.
 locals {
+  worker_roles = { for name, worker in var.workers : name => local.roles[worker.only_jobs ? "job" : "worker"] }
+
   # IAM cannot limit a scan to some keys.
   scan = ["dynamodb:Scan"]
 
@@ -42,7 +44,7 @@ resource "aws_iam_policy" "worker" {
     Version = "2012-10-17"
     Statement = [for statement in [
       {
-        Action   = setsubtract(local.roles.worker.table, local.scan)
+        Action   = setsubtract(local.worker_roles[each.key].table, local.scan)
         Resource = local.resources.table
         # ForAllValues also admits calls that name no key, such as DescribeTable.
         # https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/specifying-conditions.html
@@ -51,19 +53,19 @@ resource "aws_iam_policy" "worker" {
       local.trail_statement[each.key],
       local.key_statement,
       {
-        Action   = local.roles.worker.queue
+        Action   = local.worker_roles[each.key].queue
         Resource = [for queue in each.value.queues : aws_sqs_queue.work[queue].arn]
       },
       {
-        Action   = local.roles.worker.dead_letters
+        Action   = local.worker_roles[each.key].dead_letters
         Resource = [for queue in each.value.queues : aws_sqs_queue.dead_letters[queue].arn]
       },
       {
-        Action   = local.scan
+        Action   = setintersection(local.worker_roles[each.key].table, local.scan)
         Resource = each.value.scans ? local.resources.table : []
       },
       {
-        Action   = local.roles.worker.index
+        Action   = lookup(local.worker_roles[each.key], "index", [])
         Resource = local.resources.index
       },
       {
@@ -72,6 +74,6 @@ resource "aws_iam_policy" "worker" {
         Resource  = local.resources.table
         Condition = { "ForAllValues:StringEquals" = { "dynamodb:LeadingKeys" = ["~region"] } }
       },
-    ] : merge(statement, { Effect = "Allow" }) if length(statement.Resource) > 0]
+    ] : merge(statement, { Effect = "Allow" }) if length(statement.Resource) > 0 && length(statement.Action) > 0]
   })
 }

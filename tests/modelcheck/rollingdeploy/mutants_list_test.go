@@ -253,10 +253,6 @@ func dropOpenStep(rec *store.Record) {
 func errorMutants() []mutant {
 	sameKey, lookup := version(rollingdeploy.SameKey, rollingdeploy.OneStep),
 		version(rollingdeploy.Lookup, rollingdeploy.OneStep)
-	// SameKey names the step of each unknown outcome that it leaves.
-	// An unknown outcome without a step record must come from another version.
-	unrecordedDoubt := withOverride(among(version(rollingdeploy.AtMostOnce, rollingdeploy.Job), sameKey))
-	unrecordedDoubt.Risk = rollingdeploy.BlindRetry
 	asPlain := before(func(rec *store.Record, _ *rules.ReleaseClaim) { rec.Recovery.HandlerKind = store.HandlerPlain })
 	return []mutant{
 		{
@@ -278,11 +274,6 @@ func errorMutants() []mutant {
 		{
 			name: "Permanent fails a step in doubt", breaks: rollingdeploy.FailedMeansNothing, scenario: among(sameKey),
 			step: before(func(rec *store.Record, _ *rules.FailPermanently) { rec.Doubt = store.DoubtNone }),
-		},
-		{
-			name: "Permanent ends a handler of steps as if it were a Job", breaks: rollingdeploy.FailedMeansNothing,
-			scenario: unrecordedDoubt,
-			step:     before(func(rec *store.Record, _ *rules.FailPermanently) { rec.Recovery.RepeatableJob = true }),
 		},
 	}
 }

@@ -25,10 +25,21 @@ func TestMutantsAreCaught(t *testing.T) {
 	t.Parallel()
 	all := slices.Concat(callMutants(), reconcileGroupMutants(), keyMutants(), keyDateMutants(), crashMutants(),
 		errorMutants(), firstStepMutants(), startedStepMutants(), vouchMutants(), correctionMutants(), expiryMutants(),
-		giveUpMutants(), finalEndMutants(), jobEndMutants(), repeatableJobMutants(), claimStepMutants())
+		giveUpMutants(), finalEndMutants(), claimStepMutants())
 	t.Cleanup(func() {
 		basetest.AddSummaryLine(t, "%11d  mutants of the rules for versions and sources, all caught", len(all))
 	})
+	wantCaught(t, all)
+}
+
+// These scenarios are small enough for every run.
+func TestMutantsOfTheRulesForJobsAreCaught(t *testing.T) {
+	t.Parallel()
+	wantCaught(t, slices.Concat(jobEndMutants(), repeatableJobMutants()))
+}
+
+func wantCaught(t *testing.T, all []mutant) {
+	t.Helper()
 	for _, m := range all {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()

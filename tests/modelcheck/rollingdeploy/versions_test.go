@@ -64,6 +64,21 @@ func TestPromisesHoldAcrossVersionsAndSources(t *testing.T) {
 	}
 }
 
+// Any version may get each delivery, so the search deploys in both directions.
+func TestPromisesHoldFromAPaymentToAJobAndBack(t *testing.T) {
+	t.Parallel()
+	job := version(rollingdeploy.AtLeastOnce, rollingdeploy.Job)
+	for _, recovery := range []rollingdeploy.Recovery{
+		rollingdeploy.AtMostOnce, rollingdeploy.SameKey, rollingdeploy.Lookup,
+	} {
+		w := withOverride(among(job, version(recovery, rollingdeploy.Call)))
+		w.Exhausts = true
+		if found := rollingdeploy.Search(w, rollingdeploy.ApplyProductionRules); found.Broken != 0 {
+			t.Errorf("\n%s", found.Counterexample)
+		}
+	}
+}
+
 // The guides warn of these cases. If a search stops finding one, the rules prevent it, and its warning can go.
 func TestAcceptedRisksRepeatAnEffect(t *testing.T) {
 	t.Parallel()

@@ -85,7 +85,8 @@ func (c *checker) run(ctx context.Context) {
 }
 
 // stubConsumerConfig returns the settings of a consumer that never runs. It lets the doctor reuse the worker's own
-// startup checks, without having the worker's handler.
+// startup checks, without having the worker's handler. It is a job, so those checks demand only what every worker
+// needs. checkStore notes what other handlers would lack.
 func (c *checker) stubConsumerConfig(source queue.Source) consumer.Config {
 	cfg := consumer.Config{Source: source, Store: c.Store, Dedupe: c.Dedupe, Logger: slog.New(slog.DiscardHandler)}
 	if c.KeyAttribute != "" { // The source must not unwrap a sampled message that has this attribute.
@@ -95,11 +96,11 @@ func (c *checker) stubConsumerConfig(source queue.Source) consumer.Config {
 	if only := c.Worker.Scope().Operation; only != "" { // The worker has a single operation, so it needs no routes.
 		cfg.Operation = only
 		cfg.Handler = nothing
-		cfg.Recovery = dedupe.AtMostOnce()
+		cfg.Recovery = dedupe.AtLeastOnce()
 		return cfg
 	}
 	for _, name := range c.Worker.Operations {
-		route := consumer.Route{Operation: name, Handler: nothing, Recovery: dedupe.AtMostOnce()}
+		route := consumer.Route{Operation: name, Handler: nothing, Recovery: dedupe.AtLeastOnce()}
 		cfg.Routes = append(cfg.Routes, route)
 	}
 	return cfg
@@ -172,7 +173,6 @@ func (c *checker) addErrors(err error) {
 		return
 	}
 	head := "" // the heading of the indented lines that follow
-	deniedCalls := deniedQueryAndScanErrors(err)
 	whole := err.Error()
 	if rest, ok := strings.CutPrefix(whole, "consumer: "); ok { // Drop the stub consumer's quoted name.
 		if name, err := strconv.QuotedPrefix(rest); err == nil {
@@ -185,9 +185,7 @@ func (c *checker) addErrors(err error) {
 		if c.Worker.Queue != "" { // AWS errors with the same cause differ in their request ids.
 			cause = text[strings.LastIndex(text, ": ")+1:]
 		}
-		mentions := func(call error) bool { return strings.Contains(text, call.Error()) }
 		switch {
-		case slices.ContainsFunc(deniedCalls, mentions): // Doctor repeats these calls, and then names the permission.
 		case c.hasFinding(cause): // Two calls can fail for the same cause.
 		case strings.HasSuffix(text, ":"):
 			head = text + " "

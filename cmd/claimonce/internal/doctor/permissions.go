@@ -8,7 +8,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
-	"github.com/aws/smithy-go"
 
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
 )
@@ -16,7 +15,10 @@ import (
 // callTimeout is needed because the SDK waits forever on a dead connection.
 const callTimeout = 10 * time.Second
 
-const textNeededByWorker = "a worker cannot run without it"
+const (
+	textNeededByWorker = "a worker cannot run without it"
+	textOnlyJobs       = "only a Job under AtLeastOnce can run, and nobody can list what needs attention"
+)
 
 // reportIfDenied reports whether a call lacked a permission, and adds one finding per permission.
 func (c *checker) reportIfDenied(err error, isError bool, on, consequence string) bool {
@@ -31,23 +33,6 @@ func (c *checker) reportIfDenied(err error, isError bool, on, consequence string
 	}
 	c.Findings = append(c.Findings, Finding{isError, problem, fix})
 	return true
-}
-
-// deniedQueryAndScanErrors returns each query and scan in a tree of errors that lacked its permission.
-func deniedQueryAndScanErrors(err error) (calls []error) {
-	switch e := err.(type) { //nolint:errorlint // errors.As would stop at the first call.
-	case *smithy.OperationError:
-		if denied := awsclient.MissingPermission(e); denied == "dynamodb:Query" || denied == "dynamodb:Scan" {
-			return []error{e}
-		}
-	case interface{ Unwrap() error }:
-		return deniedQueryAndScanErrors(e.Unwrap())
-	case interface{ Unwrap() []error }:
-		for _, part := range e.Unwrap() {
-			calls = append(calls, deniedQueryAndScanErrors(part)...)
-		}
-	}
-	return calls
 }
 
 // reportIfTableDenied is reportIfDenied for the table calls that every worker makes.
