@@ -447,11 +447,17 @@ func aHandlerHangs(d *drill) { d.onlyTheOldClaimIsListed(time.Hour) }
 
 func aWorkerDiedHoursAgo(d *drill) { d.onlyTheOldClaimIsListed(3 * time.Hour) }
 
-func oneJobIsExhausted(d *drill) {
-	d.deploy(func(c *consumer.Config) {
-		c.Recovery = dedupe.AtLeastOnce()
-		c.Handler = consumer.Job(func(context.Context, any) error { return errReset })
-	})
+func aFailedJobIsRedriven(d *drill) {
+	deploy := func(result error) {
+		d.deploy(func(c *consumer.Config) {
+			c.Recovery = dedupe.AtLeastOnce()
+			c.Handler = consumer.Job(func(context.Context, any) error { return result })
+		})
+	}
+	deploy(dedupe.Permanent(errReset))
 	d.meets(nil)
-	d.sees("list", subject, "attempts exhausted")
+	d.sees("redrive --operation", "permanent", "it runs again")
+	deploy(nil)
+	d.applies("redrive --operation")
+	d.wantEnd(store.StateCompleted, 0)
 }

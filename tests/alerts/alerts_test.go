@@ -158,7 +158,7 @@ func TestOneExhaustedJobMakesATicketAndNoPage(t *testing.T) {
 			if len(rec.alarms) > 0 {
 				t.Errorf("got alarms in the minutes %v, want none", rec.alarms)
 			}
-			ticket := alarmtest.ReadTerraformAlarms(t, "alarms.tf")["dead_letters"]
+			ticket := alarmtest.ReadTerraformAlarms(t, "alarms.tf", "throttled")["dead_letters"]
 			if on == onLambda && !ticket.Fires(rec.cloudWatch, rec.ended) {
 				t.Error("got no ticket")
 			}
