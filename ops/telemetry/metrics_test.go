@@ -18,6 +18,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/ops/telemetry"
@@ -158,7 +159,7 @@ func TestNoSeriesForEachKeyOrTenant(t *testing.T) {
 				t.Errorf("Tenants %d: series of %d tenants, want %d: %v", tenants, len(seen), want, seen)
 			}
 			for name, n := range of {
-				if n > 20 {
+				if n > len(dlqmeta.Reasons())+2 { // No metric has more series than that of the dead letters.
 					t.Errorf("Tenants %d: %s has %d series after 50 messages of 50 tenants", tenants, name, n)
 				}
 			}
