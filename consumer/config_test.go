@@ -24,7 +24,7 @@ func TestNewReportsAllProblemsAtOnce(t *testing.T) {
 	t.Parallel()
 	_, err := workertest.NewConsumer("", nil, nil, consumer.Handler{}, consumer.Config{
 		Workers: -1, DrainTimeout: -1,
-		Tenant: consumer.TenantAttribute(""), Dedupe: dedupe.Config{Lease: -1, KeyCharacters: " "},
+		Tenant: consumer.TenantAttribute(""), Dedupe: dedupe.Config{Lease: -1},
 		Advanced: consumer.Advanced{
 			Backoff: time.Hour, MaxBackoff: time.Minute, PendingTimeout: -1,
 		},
@@ -36,7 +36,7 @@ func TestNewReportsAllProblemsAtOnce(t *testing.T) {
 		"Operation is empty", "the source is nil", "the store is nil", "Handler is empty",
 		"Workers is -1", "DrainTimeout is", "MaxBackoff (1m0s) is below Backoff (1h0m0s)",
 		"PendingTimeout is", "Tenant: an empty name",
-		"Recovery is required", "Lease is", "KeyCharacters",
+		"Recovery is required", "Lease is",
 	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not say %q:\n%v", want, err)

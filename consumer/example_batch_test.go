@@ -18,7 +18,7 @@ func ExampleConsumer_HandleBatch() {
 		return "re_1", nil
 	}
 	queue := memqueue.New(memqueue.Config{})
-	for _, key := range []string{"order-17", "order-17", "order 18"} { // A key must not contain a space.
+	for _, key := range []string{"order-17", "order-17", "order-18 "} { // A key must not end with a space.
 		queue.Send(memqueue.Message{Attributes: map[string]string{"Idempotency-Key": key}, Body: []byte("4200")})
 	}
 	ctx, source := context.Background(), queue.Source()

@@ -37,15 +37,15 @@ func TestConfigReportsEveryProblem(t *testing.T) {
 	t.Parallel()
 	_, err := dedupe.NewClient(nil, dedupe.Config{
 		Window: -1, Lease: -1, MaxClockSkew: time.Second, MaxAttempts: -1, MaxResultBytes: -1,
-		ReplayHeaders: []string{"set-cookie", "Keep-Alive"}, KeyCharacters: "\n",
-		Fingerprint: fingerprint.Config{Select: "no slash"},
+		ReplayHeaders: []string{"set-cookie", "Keep-Alive"},
+		Fingerprint:   fingerprint.Config{Select: "no slash"},
 	})
 	if err == nil {
 		t.Fatal("a client was built")
 	}
 	for _, name := range []string{
 		"store is nil", "Window is", "Lease is", "MaxClockSkew is", "MaxAttempts",
-		"MaxResultBytes", "set-cookie", "Keep-Alive", "KeyCharacters", "fingerprint",
+		"MaxResultBytes", "set-cookie", "Keep-Alive", "fingerprint",
 	} {
 		if !strings.Contains(err.Error(), name) {
 			t.Errorf("the error does not mention %q: %v", name, err)
@@ -123,15 +123,14 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 	}
 }
 
-func TestUSR10_OutboxKeysFollowKeyCharacters(t *testing.T) {
+func TestUSR10_OutboxChangesOnlyAnInvalidKey(t *testing.T) {
 	t.Parallel()
 	cfg := new(fakeSender).DedupeConfig()
-	cfg.KeyCharacters = "/"
 	client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), cfg)
 	report := inHandler(t, client, func(ctx context.Context, op *dedupe.Operation) error {
 		return errors.Join(
 			outbox.Send(ctx, op, dedupe.OutboxMessage{To: "mails", Key: "order/17"}),
-			outbox.Send(ctx, op, dedupe.OutboxMessage{To: "mails", Key: "order#17"}),
+			outbox.Send(ctx, op, dedupe.OutboxMessage{To: "mails", Key: "order\t17"}),
 		)
 	})
 	if report.Record.Outbox.Count != 2 {
@@ -140,17 +139,6 @@ func TestUSR10_OutboxKeysFollowKeyCharacters(t *testing.T) {
 	sent := report.Record.Result.OutboxMessages
 	if sent[0].Key != "order/17" || !strings.HasPrefix(sent[1].Key, "order_17.sha256-") {
 		t.Errorf("got the keys %s and %s, want only the second respelled", sent[0].Key, sent[1].Key)
-	}
-}
-
-func TestUSR10_KeyCharactersIsSuggestedOnlyWhereItHelps(t *testing.T) {
-	t.Parallel()
-	for _, r := range "/ä\x00\x1b\ufffd\u202e\" " {
-		rejection := dedupe.Key{Operation: "refund", ID: "a" + string(r)}.Validate("")
-		_, err := dedupe.NewClient(newMapStore(), dedupe.Config{KeyCharacters: string(r)})
-		if strings.Contains(rejection.Error(), "KeyCharacters") != (err == nil) {
-			t.Errorf("got the hint %q, and %v from the setting; want them to agree", rejection, err)
-		}
 	}
 }
 

@@ -14,13 +14,13 @@ import (
 
 // A client keeps the records, and can read them back.
 func ExampleNewClient() {
-	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{KeyCharacters: "/"})
+	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}
 	ctx := context.Background()
 	key := dedupe.Key{Operation: "invoice", ID: "2026/17"}
-	fmt.Println("valid:", client.ValidateKey(key) == nil)
+	fmt.Println("valid:", key.Validate() == nil)
 
 	issue := func(_ context.Context, op *dedupe.Operation) (string, error) {
 		return fmt.Sprintf("invoice %s, attempt %d", op.Key().ID, op.Attempt()), nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"strings"
 	"testing"
 	"time"
 
@@ -190,11 +191,10 @@ func TestStatusKeepsThePhaseIfTheValueHasAnotherType(t *testing.T) {
 	}, "SameKey")
 }
 
-// A worker that takes its keys from bodies allows more characters, without any setting.
 func TestStatusReadsAKeyFromABody(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(t *testing.T, w *harness) {
-		fromBody := dedupe.Key{Operation: "refund", ID: "ann@example.com,caf%C3%A9"}
+		fromBody := dedupe.Key{Operation: "refund", ID: "ann@example.com,café 50%"}
 		got, err := dedupe.StatusOf[string](t.Context(), w.client, fromBody)
 		if err != nil || got.Phase != dedupe.PhaseNotSeen {
 			t.Errorf("got %+v and the error %v, want a look at the record", got, err)
@@ -206,32 +206,11 @@ func TestStatusReadsAKeyFromABody(t *testing.T) {
 func TestStatusRejectsAnIDThatAWorkerWouldRespell(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(t *testing.T, w *harness) {
-		for _, id := range []string{"sale-50%", "order~17", "caf%c3%a9"} {
+		for _, id := range []string{"sale ", "order\t17", strings.Repeat("x", 256)} {
 			_, err := dedupe.StatusOf[string](t.Context(), w.client, dedupe.Key{Operation: "refund", ID: id})
 			if !errors.Is(err, store.ErrMalformedKey) {
 				t.Errorf("%s: got %v, want a malformed key", id, err)
 			}
 		}
 	})
-}
-
-// These ids look like a worker's spelling of other ids, so only the store can show the mistake.
-func TestStatusRejectsARawIDWhoseRecordHasAnotherSpelling(t *testing.T) {
-	t.Parallel()
-	client := dedupetest.NewClient(t, dedupetest.NewMapStore(), dedupe.AtLeastOnce(), dedupe.Config{})
-	for raw, spelled := range map[string]string{"smith,ann": "smith%2Cann", "sale%20": "sale%2520"} {
-		request := dedupetest.RequestForBody(t, client, dedupe.Key{Operation: "refund", ID: spelled}, bodyA)
-		request.KeyEncoded = true
-		if _, err := dedupetest.EngineOf(client).Claim(t.Context(), request); err != nil {
-			t.Fatal(err)
-		}
-		got, err := dedupe.StatusOf[string](t.Context(), client, dedupe.Key{Operation: "refund", ID: raw})
-		if !errors.Is(err, dedupe.ErrMalformedKey) {
-			t.Errorf("%s: got %q and the error %v, want a malformed key", raw, got.Phase, err)
-		}
-		got, err = dedupe.StatusOf[string](t.Context(), client, request.Key)
-		if err != nil || got.Phase != dedupe.PhaseProcessing {
-			t.Errorf("%s: got %q and the error %v, want pending", spelled, got.Phase, err)
-		}
-	}
 }

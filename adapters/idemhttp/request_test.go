@@ -22,7 +22,7 @@ import (
 
 func TestSpellingsOfAKey(t *testing.T) {
 	t.Parallel()
-	h := newHarness(t, memstore.New(), func(c *idemhttp.Config) { c.Dedupe.KeyCharacters = `\` })
+	h := newHarness(t, memstore.New(), func(c *idemhttp.Config) { c.KeyCharacters = `\` })
 	h.ServeInProcess(h.ProtectedHandler(say(200, "")))
 	h.PostAndWantResponse("200", key(`a\b`))
 	h.PostAndWantResponse("200 replayed", key(`"a\\b"`))
@@ -308,4 +308,20 @@ func TestOldRequestGoesOnWithItsPartialRecord(t *testing.T) {
 		h.PostAndWantResponse("201", dated)
 		h.PostAndWantResponse("201 replayed", dated)
 	})
+}
+
+func TestHeaderHasANarrowAlphabetUnlessItIsWidened(t *testing.T) {
+	t.Parallel()
+	h := newHarness(t, memstore.New(), func(c *idemhttp.Config) { c.KeyCharacters = "/" })
+	h.ServeInProcess(h.ProtectedHandler(say(200, "")))
+	h.PostAndWantResponse("200", key("Az09.:_-/"))
+	for _, line := range []string{"a#b", "a b", "a;b", "a%20b", "a'b", "café"} {
+		h.PostAndWantResponse("400 idempotency_key_malformed", key(line))
+	}
+	for _, extra := range []string{" ", `"`, "'", "\n", "\u00a0", "\u200b", "\u202e", "\xff"} {
+		_, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true, KeyCharacters: "/" + extra})
+		if err == nil || !strings.Contains(err.Error(), "KeyCharacters") {
+			t.Errorf("%q: got %v, want an error that names KeyCharacters", extra, err)
+		}
+	}
 }

@@ -224,27 +224,6 @@ func TestAKeyThatLooksLikeAnIDDoesNotBlockTheClosingCommand(t *testing.T) {
 	})
 }
 
-// A worker spells the id 50%off of a body as 50%25off, and would not find a record under the first spelling.
-func TestImportRejectsASpellingThatTheWorkerMayNotUse(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		for list, says := range map[string]string{
-			"50%off\n":                  "%25",
-			"a~b\n":                     "%7E",
-			"order#17\n":                "%23",
-			"tenant,key\nشركة,a\n":      "%D8%B4",
-			"tenant,key\n\"acme \",a\n": "space",
-		} {
-			h.input = list
-			if code, _, errs := h.run("import -o refund --reason old -"); code != exitFailed ||
-				!strings.Contains(errs, says) {
-				t.Errorf("%q: got exit %d and %q, want a rejection with %q", list, code, errs, says)
-			}
-		}
-		h.input = "tenant,key\n\"acme \",50%off\n"
-		h.wantSays("import -o refund --reason old --exact-tenants --key-characters % -", `"50%off"`, `"acme "`)
-	})
-}
-
 // fullLimit lets no tenant make a key.
 type fullLimit struct{ made int }
 
@@ -284,9 +263,9 @@ func TestAnImportedKeyIsADuplicateUnderEachSettingOfTheClaim(t *testing.T) {
 func TestKeysFromABodyAreImportedWithoutFlags(t *testing.T) {
 	onEachBroker(t, func(s *shop, flags string, send func(string)) {
 		s.change = fromTheBody
-		s.input = "ann@example.com/1\ncaf%C3%A9%201\n"
+		s.input = "tenant,key\n,ann@example.com/1\n,café 1\n,50%off\n"
 		s.does("import -o refund -t acme --reason restored --yes -", exitOK)
-		for _, id := range []string{"ann@example.com/1", "café 1", "new"} {
+		for _, id := range []string{"ann@example.com/1", "café 1", "50%off", "new"} {
 			send(order(id))
 		}
 		s.work(time.Minute)

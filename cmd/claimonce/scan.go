@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/stdext/shellword"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 )
@@ -57,7 +58,7 @@ type processPageFunc func(at string) (next string, read int, err error)
 func (a *app) scanTable(ctx context.Context, from string, page processPageFunc) error {
 	at, err := a.forEachPage(ctx, from, page)
 	if err != nil && at != from {
-		return fmt.Errorf("stopped: %w; continue with --from %s", err, shellQuote(at))
+		return fmt.Errorf("stopped: %w; continue with --from %s", err, shellword.Quote(at))
 	}
 	return err
 }

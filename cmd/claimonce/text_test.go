@@ -64,3 +64,16 @@ func TestSEC05_ADeadLetterCannotSteerTheTerminal(t *testing.T) {
 	}
 	wantHarmless(t, out.String())
 }
+
+func TestPrintedCommandHidesAHostileTenantFromTheShellAndStillRuns(t *testing.T) {
+	onCall(t, func(t *testing.T, h *harness) {
+		const tenant = `x\';evil;#`
+		preview := h.does("terminate k -o refund --queued --reason wrong -t "+tenant, exitOK)
+		_, command, _ := strings.Cut(preview, "To do it:\n  claimonce ")
+		if strings.ContainsAny(command, `\';#`) {
+			t.Errorf("got %s, want nothing that a shell acts on", command)
+		}
+		h.does(command, exitOK)
+		h.wantState(store.Key{Tenant: tenant, Operation: "refund", ID: "k"}, store.StateTerminated)
+	})
+}

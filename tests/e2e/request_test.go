@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -211,7 +212,7 @@ func TestKEY02_KEY04_MalformedKeys(t *testing.T) {
 		blank := []string{" ", "\t", "\n", "\u00a0", "\u200b"}
 		bad := []string{
 			" abc", "abc ", "\u00a0abc", `"abc"`, "'abc'", "abc\nlevel=ERROR msg=forged",
-			"abc#1", "abc;1", "abc/1", "../abc", "abc%00", "abc\U0001F600",
+			"abc\u200b", "a\u202ebc",
 		}
 		for i, k := range append(append([]string{}, blank...), bad...) {
 			h.cloud.keyed(k, fmt.Sprintf(`{"amount":%d}`, i))
@@ -231,6 +232,22 @@ func TestKEY02_KEY04_MalformedKeys(t *testing.T) {
 					t.Errorf("attribute %s quotes the raw key %q: %q", name, k, v)
 				}
 			}
+		}
+	})
+}
+
+func TestEachVisibleKeyRunsOnceAsItIs(t *testing.T) {
+	inCloud(t, func(t *testing.T, h *harness) {
+		keys := []string{
+			"abc", "ABC", "abc#1", "abc%231", "abc;1", "../abc", "a b", "a  b", `a"b`, "é", "e\u0301",
+			strings.Repeat("\U0001F600", 255),
+		}
+		for _, k := range slices.Concat(keys, keys) {
+			h.cloud.keyed(k, `{"amount":1}`)
+		}
+		h.RunWorkerFor(time.Minute)
+		for _, k := range keys {
+			h.WantRuns(k, 1)
 		}
 	})
 }

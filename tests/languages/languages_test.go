@@ -68,10 +68,6 @@ func TestPythonAndNodeSendTheSameRequest(t *testing.T) {
 	s.wantPaid(theRefund(), refund{Order: "café-18", Cents: 1200, Note: "a gift"})
 }
 
-func allowBase64(cfg *consumer.Config) {
-	cfg.Dedupe.KeyCharacters = "+/="
-}
-
 func takeAnyKey(cfg *consumer.Config) {
 	cfg.Key = consumer.KeyFunc(func(m *queue.Message) (key string, ignore bool, err error) {
 		key, _, err = m.Attribute("Idempotency-Key")
@@ -98,8 +94,7 @@ func TestRejectedMessageRunsOnceAfterTheWorkerIsChangedAsAdvised(t *testing.T) {
 		reason, advice string
 		change         func(*consumer.Config)
 	}{
-		"base64 key":          {deadletter.MalformedKey, "KeyCharacters", allowBase64},
-		"key with a space":    {deadletter.MalformedKey, "KeyFunc", takeAnyKey},
+		"key in quotes":       {deadletter.MalformedKey, "KeyFunc", takeAnyKey},
 		"time without a zone": {deadletter.MalformedCreatedAt, "has no time zone", takeUTCWithoutAZone},
 	} {
 		t.Run(mistake, func(t *testing.T) {
@@ -121,7 +116,7 @@ func TestRejectedMessageRunsOnceAfterTheWorkerIsChangedAsAdvised(t *testing.T) {
 func TestAdviceForAKeyLeavesValidKeysAsTheyAre(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	for _, change := range []func(*consumer.Config){nil, allowBase64, takeAnyKey} {
+	for _, change := range []func(*consumer.Config){nil, takeAnyKey} {
 		s.python("refund.py", row(17, "null"))
 		s.wantAcked(s.work(1, change))
 	}

@@ -11,10 +11,8 @@ body = {"order": "café-17", "cents": 1200}
 attributes = {"Idempotency-Key": "refund-17"}
 if mistake == "time without a zone":  # as datetime.utcnow().isoformat() writes it
     attributes["Operation-Created-At"] = datetime.now(timezone.utc).replace(tzinfo=None).isoformat()
-elif mistake == "base64 key":
-    attributes["Idempotency-Key"] = "q83vEjRW/JCrze8+NFZ4kA=="
-elif mistake == "key with a space":
-    attributes["Idempotency-Key"] = "ORDER #17"
+elif mistake == "key in quotes":  # as json.dumps writes a string
+    attributes["Idempotency-Key"] = '"refund-17"'
 elif mistake == "added null":  # as dataclasses.asdict writes a new optional field
     body["note"] = None
 else:

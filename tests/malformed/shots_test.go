@@ -52,9 +52,10 @@ func kinds() map[string]func(s *shot, n int) {
 		return func(s *shot, _ int) { s.attrs, s.reason = append(s.attrs, text(name, value)), reason }
 	}
 	return map[string]func(*shot, int){
-		"good, twice":           func(s *shot, _ int) { s.copies = 1 },
-		"good, the longest key": func(s *shot, n int) { s.setKey(fmt.Sprintf("%0255d", n)) },
-		"good, ten attributes":  func(s *shot, _ int) { s.fill(10, "value") },
+		"good, twice":               func(s *shot, _ int) { s.copies = 1 },
+		"good, the longest key":     func(s *shot, n int) { s.setKey(fmt.Sprintf("%0255d", n)) },
+		"good, a key outside ASCII": func(s *shot, n int) { s.setKey(fmt.Sprint("kéy #", n)) },
+		"good, ten attributes":      func(s *shot, _ int) { s.fill(10, "value") },
 		"good, a number of many digits": func(s *shot, n int) {
 			s.body = fmt.Appendf(nil, `{"n":%d,"x":%s}`, n, strings.Repeat("9", 20_000))
 		},
@@ -88,11 +89,11 @@ func kinds() map[string]func(s *shot, n int) {
 		"a blank key": func(s *shot, _ int) {
 			s.attrs[0].Value, s.key, s.reason = []byte(" \t "), "", deadletter.MissingKey
 		},
-		"a key too long":              key(strings.Repeat("k", 256)),
-		"a key of 100,000 characters": key(strings.Repeat("k", 100_000)),
-		"a key in quotes":             key(`"key"`),
-		"a key of two lines":          key("key\nforged: line"),
-		"a key outside ASCII":         key("kéy"),
+		"a key too long":               key(strings.Repeat("k", 256)),
+		"a key of 100,000 characters":  key(strings.Repeat("k", 100_000)),
+		"a key in quotes":              key(`"key"`),
+		"a key of two lines":           key("key\nforged: line"),
+		"a key that hides a character": key("k\u200bey"),
 		"a key of bytes": func(s *shot, _ int) {
 			s.attrs[0], s.key, s.reason = queue.Attribute{
 				Name: s.attrs[0].Name, Value: []byte("k\xff\x00"), Binary: true,

@@ -85,7 +85,7 @@ func producesOnce(t *testing.T, db database) {
 	wantErr(t, db.produce(client, key, payout, false), store.ErrRejected)
 	wantErr(t, db.produce(client, dedupe.Key{Operation: key.Operation}, payout, true), dedupe.ErrMissingKey)
 	wantErr(t, db.produce(client, key, dedupe.OutboxMessage{To: payout.To}, true), dedupe.ErrMissingKey)
-	wantErr(t, db.produce(client, key, dedupe.OutboxMessage{To: payout.To, Key: "order 17"}, true),
+	wantErr(t, db.produce(client, key, dedupe.OutboxMessage{To: payout.To, Key: "order-17 "}, true),
 		dedupe.ErrMalformedKey)
 	wantErr(t, outbox.Flush(t.Context(), client, key), nil)
 	db.want(t, b, 0, 0)

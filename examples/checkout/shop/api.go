@@ -87,7 +87,7 @@ func (a api) handleCreatePayment(ctx context.Context, op *dedupe.Operation, o Or
 // handlePaymentStatus looks among the customer's own payments, so a stolen key reveals nothing.
 func (a api) handlePaymentStatus(w http.ResponseWriter, r *http.Request) {
 	key := dedupe.Key{Tenant: a.Customer(r), Operation: operationCharge, ID: r.PathValue("key")}
-	if a.client.ValidateKey(key) != nil {
+	if key.Validate() != nil {
 		http.NotFound(w, r)
 		return
 	}

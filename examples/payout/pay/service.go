@@ -18,7 +18,7 @@ import (
 // expired, and a late message may have created a new one that knows nothing of the transfer.
 const maxOrderAge = 28 * 24 * time.Hour
 
-// printableID matches your ids of owners, accounts and operators.
+// printableID matches your ids of payouts, owners, accounts and operators.
 var printableID = regexp.MustCompile(`^[!-~]{1,128}$`)
 
 // A Service requests payouts and follows them to their outcome. Any number of processes may run one.
@@ -78,7 +78,7 @@ func (s *Service) PayAgain(ctx context.Context, owner, id string, failedTry int,
 
 // enqueue commits a try's row and message together, if the row still has the given version.
 func (s *Service) enqueue(ctx context.Context, owner string, o Order, version int) error {
-	if !s.isValidID(o.PayoutID) || !printableID.MatchString(owner) || !printableID.MatchString(o.Account) ||
+	if !isValidID(o.PayoutID) || !printableID.MatchString(owner) || !printableID.MatchString(o.Account) ||
 		o.Cents <= 0 {
 		return ErrInvalid
 	}
@@ -99,12 +99,12 @@ func (s *Service) enqueue(ctx context.Context, owner string, o Order, version in
 	return nil
 }
 
-func (s *Service) isValidID(id string) bool {
-	return id != "" && s.Dedupe.ValidateKey(Order{PayoutID: id}.Key()) == nil
+func isValidID(id string) bool {
+	return printableID.MatchString(id) && Order{PayoutID: id}.Key().Validate() == nil
 }
 
 func (s *Service) load(ctx context.Context, id string) (Payout, error) {
-	if !s.isValidID(id) { // The database's own error would look like an outage.
+	if !isValidID(id) { // The database's own error would look like an outage.
 		return Payout{}, ErrInvalid
 	}
 	p, err := s.Table.Get(ctx, id)

@@ -147,7 +147,7 @@ func TestClaimRejectsBadRequests(t *testing.T) {
 	good := request(t, client, key, bodyA)
 	missing, malformed, undigested := good, good, good
 	missing.Key.ID = ""
-	malformed.Key.ID = "a b"
+	malformed.Key.ID = "a\tb"
 	undigested.Digest = ""
 	for _, c := range []struct {
 		name string

@@ -81,8 +81,8 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 	body := `{"card":` + card + `,"card_text":"` + card + `"}`
 	said := &collector{}
 	cfg := dedupe.Config{
-		MaxAttempts: 2, KeyCharacters: "@.",
-		Logger: slog.New(slog.NewJSONHandler(said, &slog.HandlerOptions{Level: slog.LevelDebug, AddSource: true})),
+		MaxAttempts: 2,
+		Logger:      slog.New(slog.NewJSONHandler(said, &slog.HandlerOptions{Level: slog.LevelDebug, AddSource: true})),
 	}
 	bubble(t, byMode["marked"], cfg, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
 		ctx := t.Context()
@@ -97,9 +97,9 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		if got := fmt.Sprintf("%s", request(t, client, secret, body)); strings.Contains(got, card) {
 			t.Errorf("got %s, want a request to print without its body", got)
 		}
-		strict := newClient(t, ln, dedupe.AtLeastOnce(), dedupe.Config{})
-		add(strict.ValidateKey(secret))
-		_, err := dedupetest.EngineOf(strict).Claim(ctx, engine.ClaimRequest{Key: secret, Digest: "x"})
+		malformed := dedupe.Key{Operation: "refund", ID: secretID + " "}
+		add(malformed.Validate())
+		_, err := dedupetest.EngineOf(client).Claim(ctx, engine.ClaimRequest{Key: malformed, Digest: "x"})
 		add(err)
 		_, err = dedupetest.EngineOf(client).Claim(ctx, engine.ClaimRequest{Key: secret})
 		add(err)

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/keylist"
-	"github.com/claimonce/claimonce/internal/idempotency/keyescape"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -40,7 +39,10 @@ func TestAMalformedLineRejectsTheWholeList(t *testing.T) {
 		"4:acme6:refundo1\n":         "whole id",
 		"tenant,key\n,0:6:refunda\n": "whole id",
 		"a\nacme,b\n":                "line 2: it looks like CSV",
-		"a\n\nb c\n":                 "line 3: idempotency_key_malformed",
+		"a\n\nb c\n":                 "line 3: it looks like CSV",
+		"a\n\nb\u200b\n":             "line 3: idempotency_key_malformed",
+		"tenant,key\n,\"a \"\n":      "line 2: idempotency_key_malformed",
+		"escaped:50=25off\n":         "line 1: it is escaped",
 		"a\n\"b\"\n":                 "line 2: idempotency_key_malformed",
 		"tenant,key\nacme,\n":        "line 2: idempotency_key_missing",
 		"tenant,key\nother,a\n":      `line 2: its tenant is not "acme"`,
@@ -67,30 +69,10 @@ func TestReadsWhatItWrites(t *testing.T) {
 		if err := keylist.Write(&text, keys); err != nil {
 			t.Fatal(err)
 		}
-		entries, err := keylist.Read(strings.NewReader(text.String()),
-			keylist.Options{Operation: "refund", KeyCharacters: "#"})
+		entries, err := keylist.Read(strings.NewReader(text.String()), keylist.Options{Operation: "refund"})
 		same := func(e keylist.Entry, k store.Key) bool { return e.Key == k }
 		if err != nil || !slices.EqualFunc(entries, keys, same) {
 			t.Errorf("%q: got %v and %v, want %v", text.String(), entries, err, keys)
-		}
-	}
-}
-
-func TestAcceptsEachSpellingOfAWorker(t *testing.T) {
-	t.Parallel()
-	for _, id := range []string{"50%off", "a~b", "café 1", "a,b", "\xff", "شركة"} {
-		for _, long := range []string{"", strings.Repeat("#", 300), "x" + strings.Repeat("#", 300)} {
-			key := store.Key{
-				Tenant: keyescape.EncodeTenant(id + long), Operation: "refund", ID: keyescape.EncodeKey(id+long, "1"),
-			}
-			var text strings.Builder
-			if err := keylist.Write(&text, []store.Key{key}); err != nil {
-				t.Fatal(err)
-			}
-			got, err := keylist.Read(strings.NewReader(text.String()), keylist.Options{Operation: "refund"})
-			if err != nil || len(got) != 1 || got[0].Key != key {
-				t.Errorf("%q: got %v and %v, want the key", text.String(), got, err)
-			}
 		}
 	}
 }

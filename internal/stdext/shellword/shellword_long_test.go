@@ -1,0 +1,34 @@
+//go:build long
+
+package shellword_test
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/claimonce/claimonce/internal/stdext/shellword"
+)
+
+// Every system has sh. The other shells are tested where they are installed.
+func TestInstalledShellsPassEachWordOnUnchanged(t *testing.T) {
+	t.Parallel()
+	words := hostileWords()
+	for _, shell := range []string{"sh", "bash", "zsh", "fish", "pwsh"} {
+		if _, err := exec.LookPath(shell); err != nil && shell != "sh" {
+			continue
+		}
+		out, err := exec.CommandContext(t.Context(), shell, "-c", `env printf '%s\n' `+shellword.Quote(words...)).Output()
+		args := strings.Split(strings.TrimSuffix(string(out), "\n"), "\n")
+		if err != nil || len(args) != len(words) {
+			t.Errorf("%s: got %d arguments and the error %v, want %d", shell, len(args), err, len(words))
+			continue
+		}
+		for i, arg := range args {
+			if got := shellword.Unescape(arg); got != words[i] {
+				t.Errorf("%s: got %q, want %q", shell, got, words[i])
+			}
+		}
+		t.Logf("%s has passed on %d words", shell, len(args))
+	}
+}
