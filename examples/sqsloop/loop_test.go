@@ -40,7 +40,7 @@ func TestUSR24_LoopDeadLettersWhatCannotRun(t *testing.T) {
 		h.failure = dedupe.Permanent(errors.New("declined"))
 		h.send("k", body)
 		h.send("k", `{"cents":900}`)
-		h.send("bad key", body)
+		h.send("bad\tkey", body)
 		h.send("text", "no JSON")
 		h.sendWith(nil, body)
 		h.sendWith(map[string]string{keyAttribute: "undated", createdAttribute: "yesterday"}, body)

@@ -37,7 +37,7 @@ func TestDeliveriesByWhatBecameOfThem(t *testing.T) {
 		h.queue.Send(message("a", `{"amount":1}`), message("b", `{"amount":1}`), message("c", `{"amount":1}`))
 		h.work(time.Second, done, consumer.Config{})
 		h.queue.Send(message("a", `{"amount":1}`), message("b", `{"amount":2}`),
-			message("", `{"amount":1}`), message("no key", `{"amount":1}`))
+			message("", `{"amount":1}`), message("no\tkey", `{"amount":1}`))
 		h.work(time.Second,
 			func(context.Context, *dedupe.Operation, refund) (string, error) { panic("boom") }, consumer.Config{})
 		for _, c := range []struct {

@@ -18,7 +18,8 @@ func TestInstalledShellsPassEachWordOnUnchanged(t *testing.T) {
 		if _, err := exec.LookPath(shell); err != nil && shell != "sh" {
 			continue
 		}
-		out, err := exec.CommandContext(t.Context(), shell, "-c", `env printf '%s\n' `+shellword.Quote(words...)).Output()
+		command := `env printf '%s\n' ` + shellword.Quote(words...)
+		out, err := exec.CommandContext(t.Context(), shell, "-c", command).Output()
 		args := strings.Split(strings.TrimSuffix(string(out), "\n"), "\n")
 		if err != nil || len(args) != len(words) {
 			t.Errorf("%s: got %d arguments and the error %v, want %d", shell, len(args), err, len(words))

@@ -170,7 +170,7 @@ func (g *refundGenerator) addMalformed() {
 	keyless := g.newRequest("")
 	delete(keyless.Attributes, "Idempotency-Key")
 	malformed := g.newRequest("")
-	malformed.Attributes["Idempotency-Key"] = "order 4711/refund"
+	malformed.Attributes["Idempotency-Key"] = "'order-4711'"
 	tenantless := g.newRequest("")
 	delete(tenantless.Attributes, "Tenant")
 	g.out = append(g.out, keyless, malformed, tenantless)
