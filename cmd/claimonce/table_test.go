@@ -6,10 +6,12 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	ddb "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
+	"github.com/claimonce/claimonce/internal/testkit/sharedtable"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -23,6 +25,42 @@ func TestTableIsMadeAndChecked(t *testing.T) {
 		h.does("table check --table other --audit-table trail", 0)
 		h.does("table check --table trail", exitFailed)
 		h.golden("table")
+	})
+}
+
+func TestExistingTableIsChangedOnlyWithApply(t *testing.T) {
+	onCall(t, func(t *testing.T, h *harness) {
+		client := dynamodb.NewFromConfig(h.aws())
+		app, err := sharedtable.Create(t.Context(), client, "app",
+			sharedtable.Layout{PartitionKey: "PK", SortKey: "SK"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = sharedtable.Create(t.Context(), client, "trail",
+			sharedtable.Layout{PartitionKey: "operation", SortKey: "entry_at"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		h.env["CLAIMONCE_TABLE"] = "app"
+		h.server.ResetCalls()
+		h.does("table create --audit-table trail", 0)
+		if n := h.server.CallCount("UpdateTable") + h.server.CallCount("UpdateTimeToLive"); n > 0 {
+			t.Errorf("the preview made %d changes, want none", n)
+		}
+		if _, out, errs := h.run("doctor -o refund"); !strings.Contains(out+errs, "TTL is off") {
+			t.Errorf("got %q, want the doctor to say that TTL is off", out+errs)
+		}
+		h.does("table create --audit-table trail --apply", 0)
+		h.does("table check", 0)
+		h.input = "paid-before\n"
+		h.does("import - -o refund -t acme --reason migrated --yes", 0)
+		h.does("list --state completed", 0)
+		time.Sleep(60 * 24 * time.Hour)
+		h.does("purge --yes", 0)
+		if err := app.CheckUnchanged(t.Context()); err != nil {
+			t.Error(err)
+		}
+		h.golden("table-existing")
 	})
 }
 

@@ -7,8 +7,8 @@
 // service has no endpoint, or one of AWS. For an AWS account, see docs/infrastructure.md.
 //
 // It is safe to run again. If an existing resource has other settings, setup names them, leaves them unchanged and
-// exits with 1. If an interrupted run left the table without its index or TTL, or the dead-letter queue without its
-// redrive allow policy, setup adds them.
+// exits with 1. If an interrupted run left the dead-letter queue without its redrive allow policy, setup adds it. If
+// the table lacks its index or TTL, setup only prints the command that adds them.
 //
 // With -local, setup serves SQS and DynamoDB from memory on 127.0.0.1. It writes the variables that clients need to
 // claimonce.env in the current folder.

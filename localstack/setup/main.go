@@ -83,9 +83,9 @@ func ensureResources(ctx context.Context, cfg aws.Config, opts options, found *r
 	return nil
 }
 
-// ensureTable lets the store create or check its table.
+// ensureTable creates the table, or checks it. It never changes an existing one, which may be another program's.
 func ensureTable(ctx context.Context, client *dynamodb.Client, table string, found *resourceReport) error {
-	got, err := dynamo.Setup(ctx, client, table)
+	plan, err := dynamo.PlanSetup(ctx, client, table)
 	if e, ok := errors.AsType[*awshttp.ResponseError](err); ok && e.HTTPStatusCode() == http.StatusNotImplemented {
 		return fmt.Errorf("this server has no DynamoDB; see docs/localstack.md#without-docker: %w", err)
 	}
@@ -93,11 +93,17 @@ func ensureTable(ctx context.Context, client *dynamodb.Client, table string, fou
 		return err
 	}
 	resource := "table " + table
+	if len(plan.Changes) > 0 {
+		found.lines = append(found.lines, resource+": exists, and was not changed; claimonce table create --table "+
+			table+" --apply would add "+strings.Join(plan.Changes, ", "))
+		return nil
+	}
+	got, err := plan.Apply(ctx)
+	if err != nil {
+		return err
+	}
 	found.addResource(resource, "", got.Created, got.Problems)
 	found.warnUnsupported(resource, got.Warnings)
-	for _, what := range got.Added {
-		found.lines = append(found.lines, resource+": added "+what+", which an interrupted run had left out")
-	}
 	return nil
 }
 

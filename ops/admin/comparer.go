@@ -93,7 +93,7 @@ func newStatementComparer(s Statement, now time.Time, skew time.Duration) *state
 
 func (c *statementComparer) reportUnreadableRecord(id string, _ error) {
 	key, err := store.ParseStoreID(id)
-	// Other programs may share the table. An empty id is a record whose key is unreadable: it may be in the scope.
+	// An empty id is a record whose key is unreadable: it may be in the scope.
 	if id == "" || err == nil && c.Contains(key) {
 		c.result.Discrepancies = append(c.result.Discrepancies, Discrepancy{Kind: Unreadable, Key: key})
 	}

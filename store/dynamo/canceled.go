@@ -60,7 +60,7 @@ func (e *CanceledError) advice() string {
 	case e.Code == reasonValidation:
 		return e.Message + "; fix the write"
 	case e.Code == reasonCollection && e.Index < 0:
-		return "the records' table has a local index, which it must not have; use another table"
+		return "the record's item collection is full, which a local index limits; use another table"
 	case e.Code == reasonCollection:
 		return "the item collection is full"
 	case e.Code == reasonConflict:

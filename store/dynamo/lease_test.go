@@ -203,7 +203,7 @@ func TestDDB08_ANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 				const lease, margin = 30 * time.Second, 2 * time.Second
 				h, key := newHarness(t), keyOf(t)
 				process := func() *dedupe.Client {
-					return dedupetest.NewClient(t, h.again(t), c.recovery,
+					return dedupetest.NewClient(t, startedStore(t, h.client, h.table, dynamo.Config{}), c.recovery,
 						dedupe.Config{Lease: lease, MaxClockSkew: margin})
 				}
 				op := want(t, process(), key, `{}`, outcome.Claimed).Operation
@@ -214,14 +214,15 @@ func TestDDB08_ANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 				// At 31 s the lease is over by the holder's clock, which may be slow by the margin: the claim says how
 				// long that is.
 				pass(31 * time.Second)
+				second, third := process(), process()
 				h.requests(t, "a claim within the margin", 1, func() {
-					a := want(t, process(), key, `{}`, outcome.InProgress)
+					a := want(t, second, key, `{}`, outcome.InProgress)
 					if a.RetryAfter != lease+margin-31*time.Second {
 						t.Errorf("come back after %v, want the rest of lease and margin, 1s", a.RetryAfter)
 					}
 				})
 				pass(time.Second + time.Millisecond)
-				h.requests(t, "a claim after the margin", 2, func() { want(t, process(), key, `{}`, c.outcome) })
+				h.requests(t, "a claim after the margin", 2, func() { want(t, third, key, `{}`, c.outcome) })
 				if waited := time.Since(started); waited != lease+margin+time.Millisecond {
 					t.Errorf("the claims waited %v in themselves, want not at all",
 						waited-lease-margin-time.Millisecond)

@@ -179,8 +179,7 @@ func TestPagesOfOthersAreRejected(t *testing.T) {
 	})
 }
 
-// What cannot be read is no record that is found, and is told of to who asks: what is corrupt, and what another program
-// wrote.
+// What cannot be read is no record that is found, and is reported on request, unless another program wrote it.
 func TestBrowseTellsOfWhatItCannotRead(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -196,6 +195,7 @@ func TestBrowseTellsOfWhatItCannotRead(t *testing.T) {
 		"0:6:refundtorn": {
 			"schema": number("1"), "operation": text("refund"), "key": text("torn"), "state": text("torn"),
 		},
+		"0:6:refundbare":    {"operation": text("refund"), "state": text("completed")},
 		"0:6:refundforeign": {"state": text("completed")},
 		"order-1":           {"status": text("DONE"), "expires_at": number(millis)},
 		"order-2":           {"status": text("DONE")},
@@ -214,7 +214,7 @@ func TestBrowseTellsOfWhatItCannotRead(t *testing.T) {
 	}})
 	want := map[string]string{
 		"0:6:refundlate": "expires_at", "0:6:refundtorn": "state",
-		"0:6:refundforeign": "schema", "order-1": "expires_at", "order-2": "id",
+		"0:6:refundbare": "schema",
 	}
 	if err != nil || len(found.Records) != 1 || !maps.Equal(got, want) {
 		t.Errorf("found %d records, %v, and could not read %v; want 1 record, and %v",

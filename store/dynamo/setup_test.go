@@ -79,7 +79,7 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 		want   []string
 	}{
 		"nothing":  {func(*table) {}, nil},
-		"its key":  {func(d *table) { d.key = "pk" }, []string{"its key is pk (S, HASH), not id (S, HASH)"}},
+		"its key":  {func(d *table) { d.key = "tenant" }, []string{"its key tenant has the name"}},
 		"no index": {func(d *table) { d.index = "" }, []string{"has no index", "claimonce table create"}},
 		"index without sort key": {
 			func(d *table) { d.index = "attention_shard S" },
@@ -91,14 +91,16 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 		"projection": {
 			func(d *table) { d.projection = types.ProjectionTypeAll }, []string{"is ALL, not KEYS_ONLY"},
 		},
-		"TTL off": {func(d *table) { d.ttl = "" }, []string{"its TTL is off"}},
+		"TTL off": {func(d *table) { d.ttl = "" }, nil},
 		"TTL elsewhere": {
-			func(d *table) { d.ttl = "ttl" }, []string{"its TTL is on the attribute ttl, not expires_at"},
+			func(d *table) { d.ttl = "ended_at" }, []string{"its TTL is on the attribute ended_at"},
 		},
 		"all of it": {
-			func(d *table) { *d = table{key: "pk", index: "x S", projection: types.ProjectionTypeAll} },
+			func(d *table) {
+				*d = table{key: "key", index: "x S", projection: types.ProjectionTypeAll, ttl: "fence"}
+			},
 			[]string{
-				"its key is", "the keys of its index", "is ALL", "its TTL is off",
+				"its key key", "the keys of its index", "is ALL", "its TTL is on",
 			},
 		},
 	} {
@@ -128,7 +130,7 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 	}
 }
 
-func TestSetupFinishesWhatIsMissingAndChangesNothing(t *testing.T) {
+func TestSetupAddsAMissingIndexButNeverTTL(t *testing.T) {
 	t.Parallel()
 	good := table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly, ttl: "expires_at"}
 	for name, c := range map[string]struct {
@@ -136,24 +138,18 @@ func TestSetupFinishesWhatIsMissingAndChangesNothing(t *testing.T) {
 		created  bool
 		added    []string
 		problems int
+		warnings int
 	}{
-		"no table":  {nil, true, nil, 0},
-		"all there": {&good, false, nil, 0},
-		"interrupted": {
-			&table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly},
-			false,
-			[]string{"TTL on expires_at"},
-			0,
-		},
-		"no index":        {&table{key: "id", ttl: "expires_at"}, false, []string{"index attention"}, 0},
-		"somebody else's": {&table{key: "pk"}, false, nil, 2},
+		"no table":    {created: true},
+		"all there":   {there: &good},
+		"no TTL":      {there: &table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly}, warnings: 1},
+		"no index":    {there: &table{key: "id", ttl: "expires_at"}, added: []string{"index attention"}},
+		"other names": {there: &table{key: "pk", ttl: "ttl"}, added: []string{"index attention"}},
+		"unusable":    {there: &table{key: "key", ttl: "ttl"}, problems: 2},
 		"another index": {
-			&table{key: "id", index: "x S", projection: types.ProjectionTypeAll, ttl: "expires_at"}, false, nil, 2,
+			there: &table{key: "id", index: "x S", projection: types.ProjectionTypeAll, ttl: "expires_at"}, problems: 2,
 		},
-		"TTL of somebody": {
-			&table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly, ttl: "ttl"}, false, nil, 1,
-		},
-		"neither index nor": {&table{key: "id"}, false, []string{"index attention", "TTL on expires_at"}, 0},
+		"neither index nor TTL": {there: &table{key: "id"}, added: []string{"index attention"}, warnings: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -167,8 +163,8 @@ func TestSetupFinishesWhatIsMissingAndChangesNothing(t *testing.T) {
 					t.Fatal(err)
 				}
 				if rep.Created != c.created || !slices.Equal(rep.Added, c.added) ||
-					len(rep.Problems) != c.problems || len(rep.Warnings) > 0 {
-					t.Errorf("got %+v, want created %v, added %q, %d problems", rep, c.created, c.added, c.problems)
+					len(rep.Problems) != c.problems || len(rep.Warnings) != c.warnings {
+					t.Errorf("got %+v, want %+v", rep, c)
 				}
 				again, err := dynamo.Setup(t.Context(), client, "records")
 				if err != nil || again.Created || len(again.Added) > 0 || len(again.Problems) != c.problems {

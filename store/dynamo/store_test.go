@@ -71,7 +71,7 @@ func TestUsersClientIsWrappedAndObeyed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server.Inject(awstest.FailBefore("GetItem", 500, "InternalServerError"))
+	server.Inject(awstest.FailBefore("", 500, "InternalServerError"))
 	if _, err := s.Load(t.Context(), keyOf(t)); err == nil || calls != 1 {
 		t.Errorf("got %v after %d calls, want an error after one", err, calls)
 	}
@@ -111,7 +111,7 @@ func TestTableUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the 
 
 func TestDDB22_OpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets the environment
 	server := awstest.New()
-	table{key: "pk"}.make(t, clientOf(server), "wrong")
+	table{key: "key"}.make(t, clientOf(server), "wrong")
 	denied := awstest.New()
 	denied.Inject(awstest.FailBefore("", 400, "AccessDeniedException"))
 	url, rejecting := serve(t, server), serve(t, denied)
@@ -130,7 +130,7 @@ func TestDDB22_OpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel /
 		"missing table": {local(url), "records", []string{
 			"table records in region eu-central-1", "there is no such table", "claimonce table create --table records",
 		}},
-		"wrong table": {local(url), "wrong", []string{"table wrong in region eu-central-1", "its key is pk"}},
+		"wrong table": {local(url), "wrong", []string{"table wrong in region eu-central-1", "its key key has"}},
 		"access denied": {
 			local(rejecting), "records",
 			[]string{"table records in region eu-central-1", "lack a permission", "DescribeTable"},

@@ -316,10 +316,8 @@ func TestCallsAreRepeatedAFewTimesOnly(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				h := newHarness(t)
-				s, err := newStore(t, trying(h.client, c.limit), h.table, dynamo.Config{})
-				if err != nil {
-					t.Fatal(err)
-				}
+				s := startedStore(t, trying(h.client, c.limit), h.table, dynamo.Config{})
+				var err error
 				h.server.Inject(awstest.FailBefore("GetItem", 500, "InternalServerError"))
 				h.requests(t, "Load", c.tries, func() { _, err = s.Load(t.Context(), keyOf(t)) })
 				if err == nil {

@@ -159,8 +159,6 @@ func (d *deployment) denials(t *testing.T) {
 		{"refund", "operator", "dynamodb:BatchWriteItem", decision},
 		{"charge", "refund", "dynamodb:Scan", onTable("")},
 		{"viewer", "reconciler", "dynamodb:Scan", onTable("")},
-		{"viewer", "refund", "dynamodb:DescribeTable", onTable("")},
-		{"viewer", "reconciler", "dynamodb:DescribeTable", onTable("")},
 		{"operator", admin, "dynamodb:UpdateTable", onTable(`, "DeletionProtectionEnabled": false`)},
 		{"refund", "payout", "sqs:ReceiveMessage", receive},
 		{"reconciler", "operator", "sqs:ReceiveMessage", receive},

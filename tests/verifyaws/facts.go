@@ -60,6 +60,7 @@ func dynamoFacts() []awsFact {
 		{id: "A49", name: "delete-on-condition", check: checkConditionalDelete},
 		{id: "A50", name: "batch-of-25", check: checkBatchWrite},
 		{id: "A141", noCheckReason: "adding an index to a table takes minutes"},
+		{id: "A143", noCheckReason: "it matters only without DescribeTable, and needs a table with other keys"},
 	}
 	return wrapChecksToWaitForTable(list)
 }

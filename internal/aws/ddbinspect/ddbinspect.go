@@ -17,19 +17,30 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
+// StatusProblems says so if a table's status allows no reads and writes.
+func StatusProblems(t *types.TableDescription) []string {
+	if s := t.TableStatus; s != "" && s != types.TableStatusActive && s != types.TableStatusUpdating {
+		return []string{fmt.Sprintf("its status is %s: wait until it is ACTIVE", s)}
+	}
+	return nil
+}
+
 // SchemaProblems lists what is wrong with a table's status, and how its keys differ from schema.
 func SchemaProblems(
 	t *types.TableDescription, schema []types.KeySchemaElement, defs []types.AttributeDefinition,
 ) []string {
-	var problems []string
-	if s := t.TableStatus; s != "" && s != types.TableStatusActive && s != types.TableStatusUpdating {
-		problems = append(problems, fmt.Sprintf("its status is %s: wait until it is ACTIVE", s))
-	}
+	problems := StatusProblems(t)
 	if got, want := FormatKeySchema(t.KeySchema, t.AttributeDefinitions), FormatKeySchema(schema, defs); got != want {
 		problems = append(problems, fmt.Sprintf("its key is %s, not %s, which cannot be changed: use another table",
 			got, want))
 	}
 	return problems
+}
+
+// IsTTLOff reports whether TTL is off or being switched off. It is true for nil.
+func IsTTLOff(d *types.TimeToLiveDescription) bool {
+	return d == nil ||
+		d.TimeToLiveStatus != types.TimeToLiveStatusEnabled && d.TimeToLiveStatus != types.TimeToLiveStatusEnabling
 }
 
 // FormatKeySchema formats a key schema, for example "id (S, HASH)".
@@ -70,6 +81,9 @@ func WaitUntilActive(
 
 // IsAccessDenied reports whether the credentials are good, but lack the permission.
 func IsAccessDenied(err error) bool { return errorCode(err) == "AccessDeniedException" }
+
+// IsInvalidRequest reports whether DynamoDB rejects the form of a request, such as a key that does not fit the table.
+func IsInvalidRequest(err error) bool { return errorCode(err) == "ValidationException" }
 
 // IsThrottled reports whether DynamoDB limits the rate of a call that describes or changes a table.
 func IsThrottled(err error) bool {

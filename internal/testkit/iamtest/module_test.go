@@ -62,9 +62,9 @@ func TestTerraformMakesTheTableThatSetupMakes(t *testing.T) {
 			want.Attributes[*d.AttributeName] = string(d.AttributeType)
 		}
 		var got tableFile
-		iamtest.ReadTerraformJSON(h.T, "table.json", &got)
+		iamtest.ReadTerraformJSON(h.T, "table_settings.json", &got)
 		if diff := testdiff.Diff(got, want); diff != "" {
-			h.Errorf("table.json differs from the table that Setup makes %s", diff)
+			h.Errorf("table_settings.json differs from the table that Setup makes %s", diff)
 		}
 	})
 }

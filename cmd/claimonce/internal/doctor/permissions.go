@@ -10,6 +10,7 @@ import (
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
+	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
 )
 
 // callTimeout is needed because the SDK waits forever on a dead connection.
@@ -45,7 +46,7 @@ func (c *checker) reportIfTableDenied(err error, operation string) bool {
 }
 
 // checkDescribePermissions checks the two optional permissions to describe the table.
-// A worker's own check is silent about them.
+// A worker's own check only logs them, and a TTL that is off.
 func (c *checker) checkDescribePermissions(ctx context.Context) bool {
 	if c.DynamoDB == nil {
 		c.markChecked("the table " + c.Table)
@@ -56,7 +57,9 @@ func (c *checker) checkDescribePermissions(ctx context.Context) bool {
 	on := "the table " + c.Table
 	_, err := c.DynamoDB.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &c.Table})
 	describeDenied := c.reportIfDenied(err, false, on, "its keys and index were not checked")
-	_, err = c.DynamoDB.DescribeTimeToLive(ctx, &dynamodb.DescribeTimeToLiveInput{TableName: &c.Table})
+	ttl, err := c.DynamoDB.DescribeTimeToLive(ctx, &dynamodb.DescribeTimeToLiveInput{TableName: &c.Table})
+	c.addWarningFindingIf(err == nil && ddbinspect.IsTTLOff(ttl.TimeToLiveDescription),
+		"the table's TTL is off, so expired records stay", "claimonce table create")
 	if c.reportIfDenied(err, false, on, "its TTL was not checked") || describeDenied {
 		return false
 	}
