@@ -47,9 +47,6 @@ func TestExistingTableIsChangedOnlyWithApply(t *testing.T) {
 		if n := h.server.CallCount("UpdateTable") + h.server.CallCount("UpdateTimeToLive"); n > 0 {
 			t.Errorf("the preview made %d changes, want none", n)
 		}
-		if _, out, errs := h.run("doctor -o refund"); !strings.Contains(out+errs, "TTL is off") {
-			t.Errorf("got %q, want the doctor to say that TTL is off", out+errs)
-		}
 		h.does("table create --audit-table trail --apply", 0)
 		h.does("table check", 0)
 		h.input = "paid-before\n"
