@@ -23,23 +23,28 @@ table_block() {
 }
 
 table_from_commands() { # KIND STATUS
-  bash -ec "$(table_block "$1" && table_block ttl)" && table_has_status "$2" &&
-    aws dynamodb delete-table --table-name claimonce
+  bash -ec "$(table_block "$1" && table_block ttl)" && table_has_status "$2"
 }
 
-# The page says which lines to leave out for jobs. The template retains its table, so that is deleted here.
+# The page says which lines to leave out for jobs. ministack ignores a template's TTL, so this passes that setting on.
 table_from_template() { # KIND STATUS
-  table_block template >"$RUN_DIR/table.yaml"
-  [ "$1" = payments ] || sed -i '/# payments$/d' "$RUN_DIR/table.yaml"
-  aws cloudformation create-stack --stack-name "$1" --template-body "file://$RUN_DIR/table.yaml" &&
-    retry table_has_status "$2" && aws dynamodb delete-table --table-name claimonce
+  local template=$RUN_DIR/table.yaml ttl
+  table_block template >"$template"
+  [ "$1" = payments ] || sed -i '/# payments$/d' "$template"
+  ttl=$(sed -n 's/^      TimeToLiveSpecification: {\(.*\)}$/\1/p' "$template" | sed 's/: /=/g; s/ //g')
+  aws cloudformation create-stack --stack-name "$1" --template-body "file://$template" &&
+    retry aws dynamodb update-time-to-live --table-name claimonce --time-to-live-specification "$ttl" &&
+    table_has_status "$2"
 }
 
-# table_has_status compares the table with the one that claimonce makes. Its preview lists whatever is missing.
+# table_has_status compares the table with the one that claimonce makes, whose preview lists whatever is missing. It
+# then deletes the table for the next check.
 table_has_status() { # STATUS
-  local got
-  aws dynamodb describe-table --table-name claimonce || return # Otherwise the next command would create it.
-  got=$("$RUN_DIR/bin/claimonce" table create) || return
-  printf 'got:  %s\nwant: %s\n' "$got" "$1"
-  [ "${got%%$'\n'*}" = "$1" ]
+  local got ttl
+  ttl=$(aws dynamodb describe-time-to-live --table-name claimonce --output text \
+    --query TimeToLiveDescription.AttributeName) || return
+  got=$("$RUN_DIR/bin/claimonce" table create)
+  aws dynamodb delete-table --table-name claimonce >/dev/null
+  printf 'got %s, and TTL on %s\nwant %s, and TTL on expires_at\n' "$got" "$ttl" "$1"
+  [ "${got%%$'\n'*}" = "$1" ] && [ "$ttl" = expires_at ]
 }
