@@ -140,9 +140,11 @@ func TestSetupAddsAMissingIndexButNeverTTL(t *testing.T) {
 		problems int
 		warnings int
 	}{
-		"no table":    {created: true},
-		"all there":   {there: &good},
-		"no TTL":      {there: &table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly}, warnings: 1},
+		"no table":  {created: true},
+		"all there": {there: &good},
+		"no TTL": {
+			there: &table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly}, warnings: 1,
+		},
 		"no index":    {there: &table{key: "id", ttl: "expires_at"}, added: []string{"index attention"}},
 		"other names": {there: &table{key: "pk", ttl: "ttl"}, added: []string{"index attention"}},
 		"unusable":    {there: &table{key: "key", ttl: "ttl"}, problems: 2},
