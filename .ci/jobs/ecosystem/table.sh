@@ -1,14 +1,15 @@
 # The AWS CLI commands and the CloudFormation template of docs/infrastructure.md, on ministack.
 # shellcheck shell=bash
 
-servers_table() {
-  check 'the AWS CLI is there' have aws || return
+ecosystem_table() {
+  check 'install the AWS CLI' need_venv awscli || return
   check 'build claimonce' go build -o "$RUN_DIR/bin/" ./cmd/claimonce || return
   MORE_SERVICES=,cloudformation with_server ministack published_tables
 }
 
 published_tables() { # URL
-  local -x AWS_ENDPOINT_URL=$1 AWS_DEFAULT_REGION=$AWS_REGION AWS_PAGER=''
+  local -x PATH=$PATH AWS_ENDPOINT_URL=$1 AWS_DEFAULT_REGION=$AWS_REGION AWS_PAGER=''
+  PATH=$(venv_path awscli)/bin:$PATH
   local jobs='table claimonce: exists; would add index attention' payments='table claimonce: ok'
   check 'the command for jobs' table_from_commands jobs "$jobs"
   check 'the command for payments' table_from_commands payments "$payments"
