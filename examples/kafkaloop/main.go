@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -38,7 +39,7 @@ func run(args []string) error {
 	defer stop()
 
 	table := dynamo.Table(tableName)
-	if err := table.Check(ctx); err != nil {
+	if err := table.Check(ctx); err != nil && !errors.Is(err, store.ErrNoIndex) {
 		return err
 	}
 	client, err := dedupe.NewClient(table, dedupe.Config{MaxAttempts: 10})
