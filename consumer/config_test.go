@@ -26,7 +26,7 @@ func TestNewReportsAllProblemsAtOnce(t *testing.T) {
 		Workers: -1, DrainTimeout: -1,
 		Tenant: consumer.TenantAttribute(""), Dedupe: dedupe.Config{Lease: -1},
 		Advanced: consumer.Advanced{
-			Backoff: time.Hour, MaxBackoff: time.Minute, PendingTimeout: -1,
+			Backoff: time.Hour, MaxBackoff: time.Minute, UnknownTimeout: -1,
 		},
 	})
 	if err == nil {
@@ -35,7 +35,7 @@ func TestNewReportsAllProblemsAtOnce(t *testing.T) {
 	for _, want := range []string{
 		"Operation is empty", "the source is nil", "the store is nil", "Handler is empty",
 		"Workers is -1", "DrainTimeout is", "MaxBackoff (1m0s) is below Backoff (1h0m0s)",
-		"PendingTimeout is", "Tenant: an empty name",
+		"UnknownTimeout is", "Tenant: an empty name",
 		"Recovery is required", "Lease is",
 	} {
 		if !strings.Contains(err.Error(), want) {
@@ -58,7 +58,7 @@ func TestNewRejects(t *testing.T) {
 		},
 		"operation no UTF-8": {"pay\xff", nil, "not valid UTF-8"},
 		"fixed tenant empty": {"pay", func(c *consumer.Config) { c.Tenant = consumer.FixedTenant("") }, "empty name"},
-		"negative pending":   {"pay", func(c *consumer.Config) { c.PendingTimeout = -1 }, "PendingTimeout is"},
+		"negative pending":   {"pay", func(c *consumer.Config) { c.UnknownTimeout = -1 }, "UnknownTimeout is"},
 		"lease too short": {
 			"pay", func(c *consumer.Config) { c.Dedupe.Lease = 50 * time.Millisecond }, "Lease is 50ms",
 		},
@@ -329,7 +329,7 @@ func TestSettingsWithoutMeasure(t *testing.T) {
 	for name, cfg := range map[string]consumer.Config{
 		"Workers": {Workers: math.MaxInt}, "DrainTimeout": {DrainTimeout: huge},
 		"MaxBackoff":     {Advanced: consumer.Advanced{MaxBackoff: huge}},
-		"PendingTimeout": {Advanced: consumer.Advanced{PendingTimeout: huge}},
+		"UnknownTimeout": {Advanced: consumer.Advanced{UnknownTimeout: huge}},
 	} {
 		cfg.Recovery = dedupe.AtLeastOnce()
 		_, err := workertest.NewConsumer(operation, workertest.NewQueue(time.Second), workertest.NewStore(), noop(),

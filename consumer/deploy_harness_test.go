@@ -194,7 +194,7 @@ func (b *fakeBank) request(effect, key string, seen *[]string) (string, error) {
 func (b *fakeBank) lookup(_ context.Context, q reconcile.Query) (string, bool, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return "id-" + q.Step, slices.Contains(b.references, q.Key), nil
+	return "id-" + q.Step, slices.Contains(b.references, q.DownstreamKey), nil
 }
 
 func (b *fakeBank) effects() string {

@@ -21,7 +21,7 @@ import (
 // First runs, replays and rejections are told apart in events.
 func TestEventsTellOutcomesApart(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		h.Config.Recovery, h.Config.PendingTimeout = dedupetest.RecoveryWithoutLookups(), time.Minute
+		h.Config.Recovery, h.Config.UnknownTimeout = dedupetest.RecoveryWithoutLookups(), time.Minute
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			switch id := op.Key().ID; {
 			case strings.HasPrefix(id, "declined"):
@@ -57,7 +57,7 @@ func TestEventsTellOutcomesApart(t *testing.T) {
 		if got.Panicked != 3 || got.Ran != got.Outcomes[outcome.Claimed] {
 			t.Errorf("got %+v, want three panics, and one run for each claim", got)
 		}
-		for _, o := range []outcome.Outcome{outcome.Replay, outcome.Failed, outcome.Pending} {
+		for _, o := range []outcome.Outcome{outcome.Skipped, outcome.Failed, outcome.Unknown} {
 			if got.Outcomes[o] == 0 {
 				t.Errorf("got no event with the outcome %v, want some", o)
 			}

@@ -37,7 +37,7 @@ func ExampleConsumer_HandleBatch() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println("the second message is a duplicate:", batch.Events[1].Replayed)
+	fmt.Println("the second message is a duplicate:", batch.Events[1].Skipped)
 	fmt.Println("dead letter:", queue.DeadLetters()[0].Settlement.Reason)
 	// Output:
 	// refunding 4200

@@ -82,7 +82,7 @@ func deliver(cfg consumer.Config, messages ...memqueue.Message) *consumer.Consum
 		switch e := batch.Events[0]; {
 		case e.Disposition == queue.DeadLettered:
 			fmt.Println("dead letter:", e.Reason)
-		case e.Replayed:
+		case e.Skipped:
 			fmt.Println(e.Disposition, "as a duplicate")
 		default:
 			fmt.Println(e.Disposition)

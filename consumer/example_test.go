@@ -47,7 +47,7 @@ func Example() {
 		Handler:   consumer.JSON(pay),
 		Recovery:  dedupe.SameKey(24 * time.Hour),
 		Observe: func(_ context.Context, e consumer.Event) {
-			fmt.Printf("%v, replayed: %v\n", e.Disposition, e.Replayed)
+			fmt.Printf("%v, replayed: %v\n", e.Disposition, e.Skipped)
 			if left--; left == 0 {
 				stop()
 			}

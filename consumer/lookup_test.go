@@ -103,7 +103,7 @@ func TestRecordWaitsForItsSourceAndThenForAnOperator(t *testing.T) {
 		c, stop := s.start(renamed)
 		for needsOperator := range 2 {
 			time.Sleep(45 * time.Minute)
-			if got := c.Health().Backlog; got.Listed != 1 || got.NeedsOperator != needsOperator {
+			if got := c.Health().Backlog; got.NeedsAttention != 1 || got.NeedsOperator != needsOperator {
 				t.Errorf("got %+v, want one listed record, and %d for operators", got, needsOperator)
 			}
 		}
@@ -173,8 +173,8 @@ func TestAbandonedRunOfAnotherSourceIsNotReportedAsListed(t *testing.T) {
 		}
 		reconciler, err := reconcile.New(client, "refund", lookupAll(s.bank), reconcile.Config{
 			Observe: func(_ context.Context, e reconcile.Event) {
-				if e.Kind == reconcile.KindListed {
-					t.Error("got KindListed, want the record left to its source")
+				if e.Kind == reconcile.KindNeedsAttention {
+					t.Error("got KindNeedsAttention, want the record left to its source")
 				}
 			},
 		})

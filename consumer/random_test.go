@@ -266,7 +266,7 @@ func (b *moody) lookup(_ context.Context, q reconcile.Query) (string, bool, erro
 	if b.rng.Chance(0.3) {
 		return "", false, errBroken
 	}
-	return "paid", b.bank.PaymentCount(q.Operation.ID) > 0, nil
+	return "paid", b.bank.PaymentCount(q.Key.ID) > 0, nil
 }
 
 func (b *moody) send(_ context.Context, d store.OutboxBatch) error {

@@ -262,7 +262,7 @@ func (w *shopWorker) lookup(_ context.Context, q reconcile.Query) (id string, fo
 	if w.bankDown.Load() {
 		return "", false, errBankOutage
 	}
-	return "found", w.providers["refund"].HasPaid(q.Key), nil
+	return "found", w.providers["refund"].HasPaid(q.DownstreamKey), nil
 }
 
 // render writes an invoice. The name of the file acts as a key.

@@ -160,7 +160,7 @@ func TestBacklogAndBlockedGroupsShowUnderTheirOperation(t *testing.T) {
 		if refund.Backlog.Unknown != 1 || !refund.ReconcilerRunning || h.Backlog.Unknown != 1 {
 			t.Errorf("got %+v and %+v in all, want one unknown refund", refund, h.Backlog)
 		}
-		if !mail.ReconcilerRunning || !mail.Backlog.Fresh() || mail.Backlog.Listed != 0 {
+		if !mail.ReconcilerRunning || !mail.Backlog.Fresh() || mail.Backlog.NeedsAttention != 0 {
 			t.Errorf("got %+v, want a fresh count of no mails", mail)
 		}
 		got := []int{refund.BlockedGroups, mail.BlockedGroups, unrouted.BlockedGroups, h.BlockedGroups}

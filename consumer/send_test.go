@@ -51,7 +51,7 @@ func TestOutboxMessageIsSentAfterTheCompletionAndBeforeTheAck(t *testing.T) {
 		if e := h.FirstEvent("m-k"); e.OutboxSent != 1 || e.OutboxFailed {
 			t.Errorf("got %+v, want one message sent", e)
 		}
-		if e := h.FirstEvent("again"); e.OutboxSent != 0 || !e.Replayed {
+		if e := h.FirstEvent("again"); e.OutboxSent != 0 || !e.Skipped {
 			t.Errorf("got %+v, want a replay that sends nothing", e)
 		}
 		if c := w.Counts(); c.OutboxSent != 1 || c.OutboxFailed != 0 {
@@ -88,7 +88,7 @@ func TestOutboxMessageThatFailsHoldsUpTheAck(t *testing.T) {
 		}
 		for i, e := range es[:failures] {
 			if e.Disposition != queue.Nacked || !e.OutboxFailed || e.Err == nil ||
-				e.Delay < 8*time.Second || e.Delay > 9*time.Second<<i || e.Replayed != (i > 0) {
+				e.Delay < 8*time.Second || e.Delay > 9*time.Second<<i || e.Skipped != (i > 0) {
 				t.Errorf("delivery %d: got %+v, want it requeued for its messages", i+1, e)
 			}
 		}

@@ -118,7 +118,7 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 	for a := rules.ActionAllowRetry; a <= rules.ActionImport; a++ {
 		seen[a.String()] = true
 	}
-	if len(seen) != 11+4+4 {
+	if len(seen) != 12+4+4 {
 		t.Errorf("names are missing or given twice: %v", seen)
 	}
 }

@@ -101,7 +101,7 @@ func TestUSR24_DefaultWindowOutlastsSQS(t *testing.T) {
 	bubble(t, dedupe.AtLeastOnce(), dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
 		wantAction(t, client, nil, dedupe.ActionAck)
 		time.Sleep(28 * 24 * time.Hour)
-		if !wantAction(t, client, nil, dedupe.ActionAck).Replayed {
+		if !wantAction(t, client, nil, dedupe.ActionAck).Skipped {
 			t.Error("got a second run, want a replay")
 		}
 	})
@@ -194,9 +194,9 @@ func TestUSR17_DoTellsAReplayedFailure(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
 		for _, want := range []bool{false, true} {
-			got := wantAction(t, client, dedupe.Permanent(errors.New("declined")), dedupe.ActionDeadLetter).Replayed
+			got := wantAction(t, client, dedupe.Permanent(errors.New("declined")), dedupe.ActionDeadLetter).Skipped
 			if got != want {
-				t.Errorf("got Replayed %v, want %v", got, want)
+				t.Errorf("got Skipped %v, want %v", got, want)
 			}
 		}
 	})
@@ -209,7 +209,7 @@ func TestUSR17_ExhaustedMessageIsReplayedFromItsRecord(t *testing.T) {
 			fail := give(receipt{}, errors.New("boom"))
 			for i, id := range []string{"first", "first", "redriven"} {
 				reply, err := dedupetest.Do(t.Context(), client, key, hundred, fail, dedupe.MessageID(id))
-				if reply.Replayed != (i == 1) || reply.Action != dedupe.ActionDeadLetter {
+				if reply.Skipped != (i == 1) || reply.Action != dedupe.ActionDeadLetter {
 					t.Errorf("call %d: got %+v, %v; want a dead letter, replayed only for the redelivery",
 						i, reply, err)
 				}

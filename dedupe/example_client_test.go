@@ -29,15 +29,11 @@ func ExampleNewClient() {
 		log.Fatal(err)
 	}
 
-	rec, err := client.Load(ctx, key)
-	if err != nil {
-		log.Fatal(err)
-	}
-	result, err := client.Result(ctx, rec)
-	fmt.Println(rec.State, string(result.Body), err)
+	status, err := dedupe.StatusOf[string](ctx, client, key)
+	fmt.Println(status.Phase, status.Value, err)
 	// Output:
 	// valid: true
-	// completed "invoice 2026/17, attempt 1" <nil>
+	// completed invoice 2026/17, attempt 1 <nil>
 }
 
 // A plain error proves nothing. AtLeastOnce runs the handler again, and AtMostOnce waits for an operator.
@@ -56,7 +52,7 @@ func ExampleRecovery() {
 		for range 2 {
 			_, err = dedupe.Do(context.Background(), client, key, []byte(`{}`), recovery, send)
 		}
-		fmt.Printf("%s: runs=%d unknown=%t\n", id, runs, errors.Is(err, dedupe.ErrOutcomePending))
+		fmt.Printf("%s: runs=%d unknown=%t\n", id, runs, errors.Is(err, dedupe.ErrOutcomeUnknown))
 	}
 	sendTwice("newsletter", dedupe.AtLeastOnce())
 	sendTwice("voucher", dedupe.AtMostOnce())
@@ -91,7 +87,7 @@ func ExampleObservers() {
 	show := func(_ context.Context, o dedupe.Transition) { fmt.Println(o.Event, o.Outcome, o.To) }
 	duplicates := 0
 	count := func(_ context.Context, o dedupe.Transition) {
-		if o.Outcome == outcome.Replay {
+		if o.Outcome == outcome.Skipped {
 			duplicates++
 		}
 	}
@@ -108,7 +104,7 @@ func ExampleObservers() {
 	// Output:
 	// claim claimed in_progress
 	// complete applied completed
-	// claim replay completed
+	// claim skipped completed
 	// duplicates: 1
 }
 

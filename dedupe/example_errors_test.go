@@ -29,7 +29,7 @@ func Example_errors() {
 			_, err = dedupe.Do(context.Background(), client, key, []byte(`{"cents":4200}`), dedupe.AtMostOnce(), charge)
 		}
 		fmt.Printf("%s: calls=%d failed=%t unknown=%t\n",
-			order, calls, errors.Is(err, dedupe.ErrFailed), errors.Is(err, dedupe.ErrOutcomePending))
+			order, calls, errors.Is(err, dedupe.ErrFailed), errors.Is(err, dedupe.ErrOutcomeUnknown))
 	}
 
 	payTwice("order-1", dedupe.Permanent(errors.New("card declined")))   // The failure is stored.
@@ -126,7 +126,7 @@ func ExampleUnknown() {
 	key := dedupe.Key{Operation: "refund", ID: "order-17"}
 	for range 2 {
 		_, err := dedupe.Do(context.Background(), client, key, []byte(`{}`), dedupe.SameKey(24*time.Hour), refund)
-		fmt.Println("unknown:", errors.Is(err, dedupe.ErrOutcomePending))
+		fmt.Println("unknown:", errors.Is(err, dedupe.ErrOutcomeUnknown))
 	}
 	// Output:
 	// calling the bank

@@ -96,7 +96,7 @@ func newHarness(t *testing.T, recovery string) *harness {
 func (w *harness) lookup(_ context.Context, q reconcile.Query) (string, bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	id, found := w.ids[q.Key]
+	id, found := w.ids[q.DownstreamKey]
 	return id, found, nil
 }
 
@@ -208,7 +208,7 @@ func (w *harness) resolve(rec store.Record) {
 	resolution := rules.Resolve{To: store.StateRetryable, Operator: "ann", Reason: "looked", NewOwner: "ann"}
 	if interrupted, ok := rec.InterruptedStep(); ok {
 		resolution.ProviderID, resolution.StepTookEffect, _ = w.lookup(w.t.Context(),
-			reconcile.Query{Key: rec.DownstreamKey(interrupted.Name, 0)})
+			reconcile.Query{DownstreamKey: rec.DownstreamKey(interrupted.Name, 0)})
 	}
 	direct := dedupetest.CloneClientWithStore(w.t, w.client, w.faultyStore.MapStore)
 	if _, err := dedupetest.EngineOf(direct).ApplyEvent(w.t.Context(), rec, resolution); err != nil {

@@ -92,7 +92,7 @@ func TestStatusSaysFailedOnlyIfNothingHappened(t *testing.T) {
 	forEachHarness(t, func(_ *testing.T, w *harness) {
 		w.faults["pay"] = []string{"decline"}
 		_, err := w.deliver(w.steps("pay"))
-		if failed, ok := errors.AsType[*dedupe.FailedError](err); !ok || failed.MayHaveEffect {
+		if !errors.Is(err, dedupe.ErrFailed) {
 			w.t.Errorf("Do: got %v, want a failure without an effect", err)
 		}
 		w.wantStatus(dedupe.PhaseFailed, nil)
@@ -131,8 +131,8 @@ func TestTerminatedOperationNeitherRunsNorCountsAsFailed(t *testing.T) {
 				t.Errorf("after %v: the handler ran", faults)
 				return "", nil
 			})
-			failed, ok := errors.AsType[*dedupe.FailedError](err)
-			if !ok || !failed.MayHaveEffect || reply.Action != dedupe.ActionDeadLetter {
+			isTerminated := errors.Is(err, dedupe.ErrTerminated) && !errors.Is(err, dedupe.ErrFailed)
+			if !isTerminated || reply.Action != dedupe.ActionDeadLetter {
 				t.Errorf("after %v: got %v and %v, want a dead letter that forbids a new key",
 					faults, reply.Action, err)
 			}
@@ -141,6 +141,26 @@ func TestTerminatedOperationNeitherRunsNorCountsAsFailed(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestFailureOfANestedOperationIsNotTheOuterOnes(t *testing.T) {
+	t.Parallel()
+	forEachHarness(t, func(t *testing.T, w *harness) {
+		declined := errors.New("declined")
+		_, err := w.deliver(func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			if _, err := w.steps("pay")(ctx, op); err != nil {
+				return "", err
+			}
+			fee := dedupe.Key{Operation: "fee", ID: key.ID}
+			_, err := dedupe.Do(ctx, w.client, fee, []byte(`{}`), dedupe.AtMostOnce(),
+				func(context.Context, *dedupe.Operation) (string, error) { return "", dedupe.Permanent(declined) })
+			return "", err
+		})
+		_, hasFailure := errors.AsType[*dedupe.FailedError](err)
+		if hasFailure || errors.Is(err, dedupe.ErrFailed) || !errors.Is(err, declined) {
+			t.Errorf("got %v after a payment, want an error that matches the cause, but not ErrFailed", err)
+		}
+	})
 }
 
 func TestStatusAfterAnAllowedRetryIsDeclined(t *testing.T) {
@@ -154,8 +174,7 @@ func TestStatusAfterAnAllowedRetryIsDeclined(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, err = w.deliver(w.steps("pay"))
-			failed, ok := errors.AsType[*dedupe.FailedError](err)
-			if noEffect := ok && !failed.MayHaveEffect; noEffect != (want == dedupe.PhaseFailed) {
+			if errors.Is(err, dedupe.ErrFailed) != (want == dedupe.PhaseFailed) {
 				t.Errorf("after a %s: got %v from Do, want it to agree with the phase %s", first, err, want)
 			}
 			w.wantStatus(want, nil)

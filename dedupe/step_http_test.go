@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -168,7 +169,7 @@ func TestCallsOfAClientInsideAStepAreNeitherCountedNorStopped(t *testing.T) {
 				t.Errorf("got %d bytes and %v, want the result", len(reply.Value), err)
 			}
 		}
-		if _, err := client.Load(ctx, key); err != nil {
+		if _, err := engine.FromClient(client).Load(ctx, key); err != nil {
 			t.Error(err)
 		}
 		return "", dedupe.Permanent(errors.New("declined")) // Two counted requests would overrule this.

@@ -121,7 +121,7 @@ func TestReplayRunsNoFinishedOrExhaustedOperationAgain(t *testing.T) {
 		}
 		x.mu.Lock()
 		defer x.mu.Unlock()
-		if !slices.ContainsFunc(x.events, func(e consumer.Event) bool { return e.Replayed }) {
+		if !slices.ContainsFunc(x.events, func(e consumer.Event) bool { return e.Skipped }) {
 			t.Error("nothing was replayed: the test tests nothing")
 		}
 	})

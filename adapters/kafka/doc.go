@@ -72,7 +72,7 @@
 // exceeds 30 s, or when over a quarter of MaxRecords wait. It then blocks neither the commit nor its key,
 // so it comes out of order and may run beside others of its key. A backlog in the Retry topic can make it late.
 //
-// Without a Retry topic, a message with an unknown outcome blocks its key for up to the consumer's PendingTimeout.
+// Without a Retry topic, a message with an unknown outcome blocks its key for up to the consumer's UnknownTimeout.
 //
 // The delay after a failed attempt survives restarts and rebalances, because each commit carries the due times. A crash
 // loses the delays set since the last commit. About 600 due times fit for each partition, fewer beside a large map.

@@ -348,7 +348,7 @@ func (d *drill) sendsReceipts(patience time.Duration) (createQueue func()) {
 	client := awssqs.NewFromConfig(d.aws())
 	receipt := dedupe.OutboxMessage{To: strings.TrimSuffix(d.queue, "refunds") + "receipts", Body: []byte("1")}
 	d.deploy(func(c *consumer.Config) {
-		c.PendingTimeout = patience
+		c.UnknownTimeout = patience
 		c.Dedupe.Sender = sqs.NewSender(sqs.SenderConfig{Client: client})
 		c.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, cents int) (string, error) {
 			id, err := d.pay(ctx, op, cents)

@@ -142,7 +142,7 @@ func TestExportStripsWhatNeverExpires(t *testing.T) {
 			consoletest.WantEqual(t, "a later export", text, "")
 
 			rec := h.wantState(keyOf("k"), store.StateCompleted)
-			res, err := h.dedupeClient(dedupe.Config{}).Result(t.Context(), rec)
+			res, err := engine.FromClient(h.dedupeClient(dedupe.Config{})).ReplayResult(t.Context(), rec)
 			if err != nil || res.Omitted != store.OmittedArchived || res.Status != 200 ||
 				rec.Downstream.VoidGeneration != 1 {
 				t.Errorf("got generation %d, result %+v, %v", rec.Downstream.VoidGeneration, res, err)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
@@ -52,7 +53,7 @@ func (b *carelessBank) book(order, step, key string) (id string) {
 func (b *carelessBank) find(_ context.Context, q reconcile.Query) (string, bool, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return "found", strings.Contains(b.statements[noteStep]+b.statements[payStep], q.Key), nil
+	return "found", strings.Contains(b.statements[noteStep]+b.statements[payStep], q.DownstreamKey), nil
 }
 
 // A restoreDrill is a service with its own queue loop, and the operator who restores its database.
@@ -154,7 +155,7 @@ func (d *restoreDrill) loseRecords() {
 func (d *restoreDrill) endLeases() {
 	d.wantState(refundKey("running"), store.StateInProgress)
 	for order := range d.bank.sent {
-		rec, err := d.worker.Load(d.t.Context(), refundKey(order))
+		rec, err := engine.FromClient(d.worker).Load(d.t.Context(), refundKey(order))
 		if err == nil && rec.State == store.StateInProgress {
 			rec.Lease.LockedUntil = rec.Lease.ClaimedAt
 			_, err = d.store.CompareAndSwap(d.t.Context(), rec.Key, store.AtRevision(rec.Revision),
@@ -271,7 +272,7 @@ func (d *restoreDrill) resolvePartiallyPaid(report string) {
 // resendAll does the worst that advice can lead to: it lets every open operation run, and sends every message again.
 func (d *restoreDrill) resendAll() {
 	for _, order := range slices.Sorted(maps.Keys(d.bank.sent)) {
-		rec, err := d.worker.Load(d.t.Context(), refundKey(order))
+		rec, err := engine.FromClient(d.worker).Load(d.t.Context(), refundKey(order))
 		if err != nil {
 			d.t.Fatal(err)
 		}

@@ -96,7 +96,7 @@ func TestKnownKeysAreNotLimited(t *testing.T) {
 		if n := h.Queue.UnsettledCount(); n != 1 {
 			t.Errorf("%d messages are left after a second, want the one with a new key", n)
 		}
-		if e := h.FirstEvent("copy49"); !e.Replayed || e.RateLimited {
+		if e := h.FirstEvent("copy49"); !e.Skipped || e.RateLimited {
 			t.Errorf("got %+v, want a replay that did not wait", e)
 		}
 		if e := h.FirstEvent("m-new"); e.Disposition != queue.Nacked || !e.RateLimited || e.Delay < 15*time.Minute {

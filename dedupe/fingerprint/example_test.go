@@ -26,7 +26,7 @@ func Example() {
 		`{"cents":9900,"sent_at":"09:10"}`,
 	} {
 		reply, err := dedupe.Do(context.Background(), client, key, []byte(request), dedupe.AtLeastOnce(), book)
-		fmt.Printf("duplicate=%t reused=%t\n", reply.Replayed, errors.Is(err, dedupe.ErrKeyReuse))
+		fmt.Printf("duplicate=%t reused=%t\n", reply.Skipped, errors.Is(err, dedupe.ErrKeyReuse))
 	}
 	// Output:
 	// duplicate=false reused=false

@@ -311,7 +311,7 @@ func TestUnsentMessagesDoNotExpire(t *testing.T) {
 		rec := completing(t, client, dedupe.Result{}, sendingTo(t, "mails"))
 		time.Sleep(30 * 24 * time.Hour)
 		a := claim(t, client, bodyA)
-		wantOutcome(t, a, outcome.Replay)
+		wantOutcome(t, a, outcome.Skipped)
 		rec, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, true)
 		left := time.Until(rec.ExpiresAt)
 		if err != nil || len(office.Sent) != 1 || left < 29*24*time.Hour || left > 30*24*time.Hour {

@@ -2,7 +2,8 @@
 // An outcome is the client's decision, and an incident is an anomaly that it noticed.
 // Import the package to keep your own metrics.
 //
-// It also declares the errors that package dedupe exports, as io/fs does for os. Use the names in dedupe.
+// It also declares the errors that package dedupe exports, as io/fs does for os. They are promised only under their
+// names in dedupe.
 //
-// This package's API is promised: it changes only as docs/upgrading.md allows.
+// Only a part of this package's API is promised: see docs/upgrading.md.
 package outcome

@@ -6,14 +6,15 @@ import "github.com/claimonce/claimonce/internal/stdext/enum"
 // a handler's result or an operator's decision. It labels logs and metrics. 0 means none.
 type Outcome uint8
 
-// The outcomes. A claim has one of the first seven, or NotAllowed. The last four answer the other events.
+// The outcomes. A claim has one of the first eight, or NotAllowed. The last four answer the other events.
 const (
 	Claimed    Outcome = iota + 1 // the caller owns the operation and is to run it
-	Replay                        // completed: replay the stored result
-	Failed                        // failed: replay the stored failure
+	Skipped                       // it has completed, so the duplicate gets the stored result
+	Failed                        // it has failed, and nothing happened
+	Terminated                    // it has ended permanently, but may have had an effect
 	InProgress                    // another owner is presumed alive
-	Pending                       // unknown: to be reconciled
-	Exhausted                     // out of attempts: dead-letter it; it is flagged for operators
+	Unknown                       // it may have had an effect, and waits for a lookup or an operator
+	Exhausted                     // its attempts are used up, so its message is a dead letter
 	KeyReuse                      // same key, but another payload or caller type (worker, HTTP, producer)
 	Applied                       // the event was recorded
 	Repeated                      // it had been recorded before; nothing to do
@@ -23,8 +24,8 @@ const (
 
 // String gives the name that logs and metrics use, such as "claimed".
 func (o Outcome) String() string {
-	return enum.Name(o-1, "claimed", "replay", "failed", "in_progress", "pending", "exhausted", "key_reuse",
-		"applied", "repeated", "lost", "not_allowed")
+	return enum.Name(o-1, "claimed", "skipped", "failed", "terminated", "in_progress", "unknown", "exhausted",
+		"key_reuse", "applied", "repeated", "lost", "not_allowed")
 }
 
 // An Incident is an anomaly that is reported in addition to the outcome. 0 means none.

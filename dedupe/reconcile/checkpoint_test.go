@@ -87,7 +87,7 @@ func TestRareShortRunsReachTheEndOfSlowLists(t *testing.T) {
 			cancel()
 			time.Sleep(15 * time.Minute)
 		}
-		if r.Backlog().ListedAt.IsZero() {
+		if r.Backlog().CountedAt.IsZero() {
 			t.Error("no run has read the list of unsent messages")
 		}
 	})

@@ -17,8 +17,9 @@ const NeverScan time.Duration = -1
 // The waits between lookups follow from the client's Lease: see [dedupe.Config].
 //
 // A reconciler finds unknown outcomes on the attention list, the store's index of unresolved operations, and looks them
-// up at the provider. It also scans the table for stuck records that are not on that list. It reports [KindListed] for
-// a record that needs an operator because no lookup is possible, or because no message came to retry it.
+// up at the provider. It also scans the table for stuck records that are not on that list. It reports
+// [KindNeedsAttention] for a record that needs an operator because no lookup is possible, or because no message came to
+// retry it.
 type Config struct {
 	// LookupTimeout ends a lookup that hangs, and also the sending of outbox messages. Raise it if your
 	// provider's search is slow: a lookup that runs out of time has no result, but counts. Default 30 s.
@@ -49,7 +50,7 @@ type Config struct {
 	ScanRate int
 
 	// Observe gets every [Event]. Set it to keep your own metrics, or to tell an operator of [KindGivenUp] and
-	// [KindListed]. Default: none, and events only go to the client's logger.
+	// [KindNeedsAttention]. Default: none, and events only go to the client's logger.
 	// It is called from many goroutines and must not block.
 	Observe func(ctx context.Context, e Event)
 }

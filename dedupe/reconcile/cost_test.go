@@ -51,7 +51,7 @@ func TestLookingAgainInTime(t *testing.T) {
 			t.Errorf("taken by another: %v, want completed as soon as it was free", got)
 		}
 		time.Sleep(24 * time.Hour)
-		if w.of(reconcile.KindListed) != 1 {
+		if w.of(reconcile.KindNeedsAttention) != 1 {
 			t.Errorf("waiting for its message: told %+v, want it listed when nobody had come", w.snapshot())
 		}
 	})

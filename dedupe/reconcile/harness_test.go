@@ -167,7 +167,7 @@ func pay(t *testing.T, client *dedupe.Client, b *bank, id any) store.State {
 
 func recordOf(t *testing.T, client *dedupe.Client, id any) store.Record {
 	t.Helper()
-	rec, err := client.Load(t.Context(), keyOf(id))
+	rec, err := engine.FromClient(client).Load(t.Context(), keyOf(id))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -220,11 +220,11 @@ func (b *bank) voids(_ context.Context, q reconcile.Query) (string, bool, error)
 func (b *bank) respond(q reconcile.Query, void bool) (id string, found bool, _ error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.lookedUp = append(b.lookedUp, q.Operation.ID)
+	b.lookedUp = append(b.lookedUp, q.Key.ID)
 	if void {
-		_ = b.Void(q.Key) // Only a journal can fail.
+		_ = b.Void(q.DownstreamKey) // Only a journal can fail.
 	}
-	if b.HasPaid(q.Key) {
+	if b.HasPaid(q.DownstreamKey) {
 		return "found", true, nil
 	}
 	return "", false, nil
@@ -319,8 +319,9 @@ func (r *testReconciler) countsFrom(first int) (c counts, next int) {
 	defer r.mu.Unlock()
 	of := map[reconcile.Kind]*int64{
 		reconcile.KindResolved: &c.Retryable, reconcile.KindStillUnknown: &c.StillUnknown, reconcile.KindHung: &c.Hung,
-		reconcile.KindDiscarded: &c.Discarded, reconcile.KindGivenUp: &c.GivenUp, reconcile.KindListed: &c.Listed,
-		reconcile.KindSent: &c.Sent, reconcile.KindNotSent: &c.NotSent, reconcile.KindError: &c.Errors,
+		reconcile.KindDiscarded: &c.Discarded, reconcile.KindGivenUp: &c.GivenUp,
+		reconcile.KindNeedsAttention: &c.Listed,
+		reconcile.KindSent:           &c.Sent, reconcile.KindNotSent: &c.NotSent, reconcile.KindError: &c.Errors,
 		reconcile.KindScanLate: new(int64),
 	}
 	for _, e := range r.events[first:] {

@@ -52,7 +52,7 @@ func TestExhaustedOperationNeedsAnOperatorUnlessOnlyAJobHasRunIt(t *testing.T) {
 					exhaust(t, records, recovery, 0)
 				}
 				for _, b := range sharedBacklogs(t, newClient(t, records, job), job) {
-					if b.Listed != c.listed || b.NeedsOperator != c.listed {
+					if b.NeedsAttention != c.listed || b.NeedsOperator != c.listed {
 						t.Errorf("got %+v, want %d records left to operators", b, c.listed)
 					}
 				}

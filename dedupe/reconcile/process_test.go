@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/triage"
@@ -105,7 +106,7 @@ func TestEnd(t *testing.T) {
 		by := lookupRecovery(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
 			lookedUp <- struct{}{}
 			<-ctx.Done()
-			if q.Operation == keyOf("cancelled") {
+			if q.Key == keyOf("cancelled") {
 				return "", false, ctx.Err()
 			}
 			return b.lookup(ctx, q)
@@ -174,7 +175,7 @@ func TestAnEarlierPlanDelaysNoLookup(t *testing.T) {
 			t.Helper()
 			dies(t, client, 1, begins(t, newBank(), false))
 			time.Sleep(6 * time.Hour)
-			rec, err := client.Load(t.Context(), keyOf(1))
+			rec, err := engine.FromClient(client).Load(t.Context(), keyOf(1))
 			if err == nil {
 				_, err = triage.ResolveOutcome(t.Context(), client, rec, "ann", "the bank says no",
 					store.StateRetryable, nil)
@@ -255,10 +256,10 @@ func TestTheScanOnAClockThatIsWrong(t *testing.T) {
 		stop := startReconciler(t, newTestReconciler(t, client, lookupRecovery(newBank().lookup),
 			with(func(c *config) { c.Observe = w.observe })))
 		time.Sleep(20 * time.Hour)
-		early := w.of(reconcile.KindListed)
+		early := w.of(reconcile.KindNeedsAttention)
 		time.Sleep(10 * time.Hour)
 		stop()
-		if early != 0 || w.of(reconcile.KindListed) != 1 || w.of(reconcile.KindError) != 0 {
+		if early != 0 || w.of(reconcile.KindNeedsAttention) != 1 || w.of(reconcile.KindError) != 0 {
 			t.Errorf("listed %d times before AttentionAfter, and told %+v; want it listed once after it",
 				early, w.events)
 		}
@@ -275,7 +276,7 @@ func TestALookupThatHangsIsNotRepeated(t *testing.T) {
 		hang := make(chan struct{})
 		var lookedUp atomic.Int64
 		by := lookupRecovery(func(_ context.Context, q reconcile.Query) (string, bool, error) {
-			if q.Operation == keyOf("hangs") {
+			if q.Key == keyOf("hangs") {
 				lookedUp.Add(1)
 				<-hang
 			}

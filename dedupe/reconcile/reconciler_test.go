@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
@@ -38,7 +39,7 @@ func TestLIF04_CrashBeforeAndAfterTheEffect(t *testing.T) {
 				dies(t, client, "after", begins(t, b, true))
 				time.Sleep(66 * time.Second)
 				for _, id := range []string{"before", "after"} { // the redelivery finds them abandoned
-					if a := claim(t, client, id); a.Outcome != outcome.Pending {
+					if a := claim(t, client, id); a.Outcome != outcome.Unknown {
 						t.Errorf("%s: got %v, want pending", id, a.Outcome)
 					}
 				}
@@ -49,7 +50,7 @@ func TestLIF04_CrashBeforeAndAfterTheEffect(t *testing.T) {
 				if got := stateOf(t, client, "before"); got != store.StateRetryable {
 					t.Errorf("before the effect: %v, want retryable", got)
 				}
-				rec, _ := client.Load(t.Context(), keyOf("after"))
+				rec, _ := engine.FromClient(client).Load(t.Context(), keyOf("after"))
 				if rec.State != store.StateCompleted || string(rec.Result.Body) != `"found"` {
 					t.Errorf("after the effect: %+v, want completed with what the bank says", rec)
 				}
@@ -179,7 +180,7 @@ func TestOPS12_AfterAnOutage(t *testing.T) {
 			if b.lookups() >= 120 {
 				stop()
 			}
-			if q.Operation == keyOf(7) {
+			if q.Key == keyOf(7) {
 				<-hang
 			}
 			return id, found, err
@@ -284,7 +285,7 @@ func TestLookupsAreDrained(t *testing.T) {
 				time.Sleep(5 * time.Minute)
 				lookedUp := make(chan dedupe.Key, 10)
 				by := lookupRecovery(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
-					lookedUp <- q.Operation
+					lookedUp <- q.Key
 					select {
 					case <-time.After(c.needs):
 						return b.lookup(ctx, q)
@@ -301,7 +302,7 @@ func TestLookupsAreDrained(t *testing.T) {
 				if took := time.Since(start); took != c.want || len(lookedUp) != 0 {
 					t.Errorf("stopped after %v with %d more lookups, want %v and none", took, len(lookedUp), c.want)
 				}
-				if rec, err := client.Load(t.Context(), key); err != nil || rec.State != c.state {
+				if rec, err := engine.FromClient(client).Load(t.Context(), key); err != nil || rec.State != c.state {
 					t.Errorf("%v, %v, want %v", rec.State, err, c.state)
 				}
 			})

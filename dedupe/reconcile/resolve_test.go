@@ -46,7 +46,7 @@ func TestResolutionIsDiscardedWhenTheOwnerReports(t *testing.T) {
 			c.ScanInterval, c.ScanSegments, c.Observe = time.Second, 1, w.observe
 		})))()
 		time.Sleep(10 * time.Minute)
-		rec, err := other.Load(t.Context(), keyOf(1))
+		rec, err := engine.FromClient(other).Load(t.Context(), keyOf(1))
 		if err != nil || rec.State != store.StateCompleted || string(rec.Result.Body) != `"its own"` {
 			t.Errorf("%+v, %v; want completed by its owner", rec, err)
 		}
@@ -399,7 +399,7 @@ func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
 		time.Sleep(48 * time.Hour)
 		lookups := 0
 		for i := range 5 {
-			rec, err := client.Load(t.Context(), keyOf(i))
+			rec, err := engine.FromClient(client).Load(t.Context(), keyOf(i))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -452,7 +452,7 @@ func TestAskIfDueAsksOnlyAboutADueRecordOfItsOwnOperation(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			return engine.LookupIfDueFuncOf(r)(t.Context(), recordOf(t, client, 1))
+			return engine.HooksOf(r).LookupIfDue(t.Context(), recordOf(t, client, 1))
 		}
 		if lookups("pay") {
 			t.Error("it asked before the maximum latency was over")

@@ -372,7 +372,7 @@ func TestSlowProviderHoldsUpNoOtherOperation(t *testing.T) {
 		f.abandon(reconcileGroup, "slow", 2000)
 		keys, p := f.abandon(reconcileGroup, "quick", 50), f.process()
 		p.lookup = func(ctx context.Context, q reconcile.Query) (string, bool, error) {
-			if q.Operation.Operation == "slow" {
+			if q.Key.Operation == "slow" {
 				<-ctx.Done()
 			}
 			return "found", true, ctx.Err()

@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/store"
@@ -62,17 +63,18 @@ func TestWhatNoListHolds(t *testing.T) {
 				defer startReconciler(t, newTestReconciler(t, client, lookupRecovery(b.lookup),
 					with(func(c *config) { c.Observe = w.observe })))()
 				time.Sleep(20 * time.Hour)
-				if c.troubled && stateOf(t, client, 1) == store.StateRetryable && w.of(reconcile.KindListed) != 0 {
+				if c.troubled && stateOf(t, client, 1) == store.StateRetryable &&
+					w.of(reconcile.KindNeedsAttention) != 0 {
 					t.Errorf("listed before AttentionAfter had passed")
 				}
 				time.Sleep(10 * time.Hour)
-				rec, err := client.Load(t.Context(), keyOf(1))
+				rec, err := engine.FromClient(client).Load(t.Context(), keyOf(1))
 				if err != nil || rec.State != c.want || (rec.Attention.Reasons != 0) != c.troubled {
 					t.Errorf("%v, troubled %v, %v; want %v, troubled: %t",
 						rec.State, rec.Attention.Reasons, err, c.want, c.troubled)
 				}
-				if want := map[bool]int{true: 1}[c.troubled]; w.of(reconcile.KindListed) != want {
-					t.Errorf("listed %d times, want %d", w.of(reconcile.KindListed), want)
+				if want := map[bool]int{true: 1}[c.troubled]; w.of(reconcile.KindNeedsAttention) != want {
+					t.Errorf("listed %d times, want %d", w.of(reconcile.KindNeedsAttention), want)
 				}
 				if n := w.of(reconcile.KindError); n != 0 {
 					t.Errorf("%d errors: %+v", n, w.snapshot())

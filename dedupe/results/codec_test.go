@@ -58,7 +58,7 @@ func TestSEC04_ForgedResultsAreNotReplayed(t *testing.T) {
 		_, client := sealing(t)
 		rec := completing(t, client, dedupe.Result{Body: []byte("IBAN")}, sendingTo(t, "mails"))
 		forge(&rec)
-		if res, err := client.Result(t.Context(), rec); err == nil {
+		if res, err := engine.FromClient(client).ReplayResult(t.Context(), rec); err == nil {
 			t.Errorf("%s: got %+v, want an error", name, res)
 		}
 	}
@@ -89,7 +89,7 @@ func TestSEC04_OlderRecordsNeedAcceptUnsealed(t *testing.T) {
 	rec := completing(t, newClient(t, reg, dedupe.AtLeastOnce(), cfg), dedupe.Result{Body: make([]byte, 5000)})
 	cfg.Results = newResultStorage(t, results.Config{Codec: xor{}})
 	other := newClient(t, reg, dedupe.AtLeastOnce(), cfg)
-	if _, err := other.Result(t.Context(), rec); !errors.Is(err, dedupe.ErrMisconfigured) {
+	if _, err := engine.FromClient(other).ReplayResult(t.Context(), rec); !errors.Is(err, dedupe.ErrMisconfigured) {
 		t.Errorf("got %v, want ErrMisconfigured", err)
 	}
 	cfg.Results = newResultStorage(t, results.Config{Codec: xor{}, AcceptUnsealed: true})
@@ -111,8 +111,9 @@ func TestClientWithoutResultStorageHandsOutNothingEncoded(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		wantOutcome(t, claim(t, bare, bodyA), outcome.Replay)
-		if res, err := bare.Result(t.Context(), rec); !errors.Is(err, dedupe.ErrMisconfigured) || res.Body != nil {
+		wantOutcome(t, claim(t, bare, bodyA), outcome.Skipped)
+		res, err := engine.FromClient(bare).ReplayResult(t.Context(), rec)
+		if !errors.Is(err, dedupe.ErrMisconfigured) || res.Body != nil {
 			t.Errorf("%s result: got %d bytes and %v, want only ErrMisconfigured", name, len(res.Body), err)
 		}
 		if _, err := dedupetest.EngineOf(bare).SendOutbox(t.Context(), rec, true); !errors.Is(err,

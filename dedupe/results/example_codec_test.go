@@ -34,7 +34,7 @@ func ExampleCodec() {
 			log.Fatal(err)
 		}
 		reply, err := dedupe.Do(ctx, client, request, []byte(`{}`), dedupe.AtMostOnce(), open)
-		fmt.Println(reply.Value, "replayed:", reply.Replayed, err)
+		fmt.Println(reply.Value, "replayed:", reply.Skipped, err)
 	}
 	stored, err := records.Load(ctx, request)
 	fmt.Println("readable in the table:", bytes.Contains(stored.Result.Body, []byte("DE89 3704")), err)

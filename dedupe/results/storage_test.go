@@ -225,11 +225,11 @@ func TestBlobTrouble(t *testing.T) {
 	client := newClient(t, reg, dedupe.AtLeastOnce(), cfg)
 	rec := completing(t, client, dedupe.Result{Status: 201, Body: []byte(incompressible(1000))})
 	plain := newClient(t, reg, byMode["rerun"], dedupe.Config{})
-	if _, err := plain.Result(t.Context(), rec); !errors.Is(err, dedupe.ErrMisconfigured) {
+	if _, err := engine.FromClient(plain).ReplayResult(t.Context(), rec); !errors.Is(err, dedupe.ErrMisconfigured) {
 		t.Errorf("without a blob store: got %v, want that it is missing", err)
 	}
 	b.DownErr = errStore
-	if _, err := client.Result(t.Context(), rec); !errors.Is(err, errStore) {
+	if _, err := engine.FromClient(client).ReplayResult(t.Context(), rec); !errors.Is(err, errStore) {
 		t.Errorf("blob store down: got %v, want its error", err)
 	}
 	b.DownErr = nil
@@ -261,7 +261,7 @@ func TestSealedNeedsItsCodec(t *testing.T) {
 		client := newClient(t, reg, dedupe.AtLeastOnce(), dedupe.Config{
 			Results: newResultStorage(t, results.Config{Codec: codec}),
 		})
-		_, err := client.Result(t.Context(), rec)
+		_, err := engine.FromClient(client).ReplayResult(t.Context(), rec)
 		if !errors.Is(err, dedupe.ErrMisconfigured) || !strings.Contains(fmt.Sprint(err), `"xor"`) {
 			t.Errorf("%s: got %v, want that the codec xor is missing", name, err)
 		}
@@ -271,14 +271,15 @@ func TestSealedNeedsItsCodec(t *testing.T) {
 	}
 	rec.Result.Encoding, rec.Result.Size = "gzip", 4
 	compressing := dedupe.Config{Results: newResultStorage(t, results.Config{})}
-	if _, err := newClient(t, reg, dedupe.AtLeastOnce(), compressing).Result(t.Context(), rec); err == nil {
+	reader := engine.FromClient(newClient(t, reg, dedupe.AtLeastOnce(), compressing))
+	if _, err := reader.ReplayResult(t.Context(), rec); err == nil {
 		t.Error("what is no gzip is replayed")
 	}
 	client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), compressing)
 	rec = completing(t, client, dedupe.Result{Body: make([]byte, 5000)})
 	for _, size := range []int{4999, 5001} {
 		rec.Result.Size = size
-		if _, err := client.Result(t.Context(), rec); err == nil {
+		if _, err := engine.FromClient(client).ReplayResult(t.Context(), rec); err == nil {
 			t.Errorf("5,000 bytes are replayed as %d", size)
 		}
 	}
@@ -288,12 +289,12 @@ func TestSealedNeedsItsCodec(t *testing.T) {
 // all the same.
 func TestLIF22_ReplayPolicies(t *testing.T) {
 	t.Parallel()
-	fresh := func(_ context.Context, rec store.Record) (dedupe.Result, error) {
-		return dedupe.Result{Status: rec.Result.Status, Body: []byte("anew for " + rec.Key.ID)}, nil
+	fresh := func(_ context.Context, key dedupe.Key) (dedupe.Result, error) {
+		return dedupe.Result{Status: 201, Body: []byte("anew for " + key.ID)}, nil
 	}
 	for name, c := range map[string]struct {
 		set        func(*dedupe.Operation)
-		regenerate func(context.Context, store.Record) (dedupe.Result, error)
+		regenerate func(context.Context, dedupe.Key) (dedupe.Result, error)
 		at         map[time.Duration]string // what a duplicate gets then; in brackets: why nothing
 		stored     bool
 	}{
@@ -343,7 +344,7 @@ func TestLIF22_ReplayPolicies(t *testing.T) {
 					}
 					time.Sleep(d - time.Since(start))
 					a := claim(t, client, bodyA)
-					wantOutcome(t, a, outcome.Replay)
+					wantOutcome(t, a, outcome.Skipped)
 					res := replayedResult(t, client, a.Record)
 					got := string(res.Body)
 					if res.Omitted != "" {
@@ -361,18 +362,18 @@ func TestLIF22_ReplayPolicies(t *testing.T) {
 // An error in making it anew goes to whoever asked, and changes nothing.
 func TestRegenerateFails(t *testing.T) {
 	t.Parallel()
-	for name, f := range map[string]func(context.Context, store.Record) (dedupe.Result, error){
-		"error": func(context.Context, store.Record) (dedupe.Result, error) { return dedupe.Result{}, errStore },
-		"panic": func(context.Context, store.Record) (dedupe.Result, error) { panic("boom") },
+	for name, f := range map[string]func(context.Context, dedupe.Key) (dedupe.Result, error){
+		"error": func(context.Context, dedupe.Key) (dedupe.Result, error) { return dedupe.Result{}, errStore },
+		"panic": func(context.Context, dedupe.Key) (dedupe.Result, error) { panic("boom") },
 	} {
 		client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), dedupe.Config{
 			Results: newResultStorage(t, results.Config{Regenerate: f}),
 		})
 		rec := completing(t, client, dedupe.Result{Body: []byte("url")}, replay(store.ReplayRegenerated))
-		if _, err := client.Result(t.Context(), rec); err == nil {
+		if _, err := engine.FromClient(client).ReplayResult(t.Context(), rec); err == nil {
 			t.Errorf("%s: no error", name)
 		}
-		wantOutcome(t, claim(t, client, bodyA), outcome.Replay)
+		wantOutcome(t, claim(t, client, bodyA), outcome.Skipped)
 	}
 }
 

@@ -56,7 +56,7 @@ func openStatementShell(ctx context.Context, d *incidentDrill, stdout, stderr io
 // simulateMistakenRetry plays a colleague who overlooks a payment in the provider's dashboard,
 // and lets the refund run again.
 func (d *incidentDrill) simulateMistakenRetry(ctx context.Context) error {
-	rec, err := d.operator.Dedupe.Load(ctx, dedupe.Key{Operation: "refund", ID: overlooked})
+	rec, err := d.operator.Load(ctx, dedupe.Key{Operation: "refund", ID: overlooked})
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (d *incidentDrill) simulateMistakenRetry(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		if rec, err = d.operator.Dedupe.Load(ctx, rec.Key); err != nil {
+		if rec, err = d.operator.Load(ctx, rec.Key); err != nil {
 			return err
 		}
 	}

@@ -32,7 +32,7 @@ func config(send func(context.Context, Email) error) consumer.Config {
 
 // logDuplicate is optional. Duplicates are normal, so the worker skips them silently.
 func logDuplicate(_ context.Context, e consumer.Event) {
-	if e.Replayed {
+	if e.Skipped {
 		log.Printf("skipped a duplicate of %s", e.Key.ID)
 	}
 }

@@ -104,7 +104,7 @@ func TestUSR24_LoopNeverRepeatsAnUnknownRefund(t *testing.T) {
 		h.work(time.Minute)
 		h.want(1, 0, 1)
 
-		rec, err := h.dedupe.Load(t.Context(), dedupe.Key{Operation: "refund", ID: "k"})
+		rec, err := (&admin.Client{Dedupe: h.dedupe}).Load(t.Context(), dedupe.Key{Operation: "refund", ID: "k"})
 		h.must(err)
 		operators := admin.Client{Dedupe: h.dedupe, AuditSink: &audit.Memory{}}
 		_, err = operators.Decide(t.Context(), rec, admin.Decision{

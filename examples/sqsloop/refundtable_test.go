@@ -27,7 +27,7 @@ func TestOldDuplicateIsFound(t *testing.T) {
 			return "re_1", nil
 		}
 		for range 2 {
-			if got, err := h.do(); err != nil || got.Replayed || got.Value != "re_1" {
+			if got, err := h.do(); err != nil || got.Skipped || got.Value != "re_1" {
 				t.Fatalf("got %+v and %v, want re_1 from the handler", got, err)
 			}
 			time.Sleep(365 * 24 * time.Hour) // The record expires.

@@ -149,7 +149,7 @@ const (
 )
 
 func (c *Client) classifyKeyForImport(ctx context.Context, key dedupe.Key) (importKeyClassification, error) {
-	rec, err := c.Dedupe.Load(ctx, key)
+	rec, err := c.engine().Load(ctx, key)
 	switch {
 	case engine.IsAnyError(err, store.ErrCorrupt, store.ErrNewerSchema):
 		return importKeyClassification{status: keyIsUnreadable}, nil

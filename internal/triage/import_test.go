@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
@@ -38,11 +39,11 @@ func TestImportedKeyIsADuplicateForEveryCaller(t *testing.T) {
 		reply, err := dedupe.Do(t.Context(), d.Dedupe, lost, []byte(body), dedupe.AtLeastOnce(),
 			func(context.Context, *dedupe.Operation) (string, error) { return "ran", nil },
 			dedupe.CreatedAt(time.Now().Add(-age)))
-		if err != nil || !reply.Replayed || !reply.Omitted || reply.Action != dedupe.ActionAck {
+		if err != nil || !reply.Skipped || !reply.Omitted || reply.Action != dedupe.ActionAck {
 			t.Errorf("%s: got %+v, %v, want a duplicate without a result", body, reply, err)
 		}
 	}
-	stored := must(d.Dedupe.Load(t.Context(), lost))
+	stored := must(engine.FromClient(d.Dedupe).Load(t.Context(), lost))
 	sender := outbox.SendFunc(func(context.Context, store.OutboxBatch) error { return nil })
 	producer := must(dedupe.NewClient(memstore.New(), dedupe.Config{Sender: sender}))
 	messages := []dedupe.OutboxMessage{{To: "payouts", Operation: "payout", Key: lost.ID}}
@@ -86,7 +87,7 @@ func TestImportReportsARecordThatCameAfterThePlan(t *testing.T) {
 	if !slices.Equal(done.NewKeys, keys[2:]) || done.Completed != 1 || len(done.Unresolved) != 1 {
 		t.Fatalf("got %+v, want one key of each kind", done)
 	}
-	if rec := must(d.Dedupe.Load(t.Context(), keys[1])); rec.State != store.StateUnknown {
+	if rec := must(engine.FromClient(d.Dedupe).Load(t.Context(), keys[1])); rec.State != store.StateUnknown {
 		t.Errorf("got %s, want the unknown record", rec.State)
 	}
 }
@@ -97,7 +98,7 @@ func TestImportedRecordOutlastsEveryMessageThatMayRun(t *testing.T) {
 	for window, want := range map[time.Duration]time.Duration{day: 29 * day, 90 * day: 90 * day} {
 		client := must(dedupe.NewClient(memstore.New(), dedupe.Config{Window: window}))
 		must(importAll(t.Context(), &triage.Client{Dedupe: client, AuditSink: &audit.Memory{}}, key))
-		rec := must(client.Load(t.Context(), key))
+		rec := must(engine.FromClient(client).Load(t.Context(), key))
 		if got := rec.ExpiresAt.Sub(rec.EndedAt).Truncate(day); got != want || rec.Window != want {
 			t.Errorf("a window of %v: got %v and %v, want %v", window, got, rec.Window, want)
 		}
@@ -120,7 +121,8 @@ func TestImportWritesNothingIfSomethingIsMissing(t *testing.T) {
 		plan, by := triage.ImportPlan{NewKeys: slices.Clone(keys)}, ann
 		spoil(d, &plan, &by)
 		done, err := d.Import(t.Context(), plan, by, triage.RateAndProgressOptions{})
-		if rec := must(d.Dedupe.Load(t.Context(), keys[0])); err == nil || len(done.NewKeys) > 0 || rec.Imported {
+		rec := must(engine.FromClient(d.Dedupe).Load(t.Context(), keys[0]))
+		if err == nil || len(done.NewKeys) > 0 || rec.Imported {
 			t.Errorf("without %s: got %+v, %v, want an error and no record", name, done, err)
 		}
 	}
@@ -172,7 +174,7 @@ func importFailed(ctx context.Context, d *triage.Client, keys ...dedupe.Key) tri
 func TestARetryThatWasTakenBackLeavesADuplicateItsResult(t *testing.T) {
 	t.Parallel()
 	lost := lostKeys(1)[0]
-	resolutions := map[triage.Action]error{triage.ActionResolve: nil, triage.ActionTerminate: dedupe.ErrFailed}
+	resolutions := map[triage.Action]error{triage.ActionResolve: nil, triage.ActionTerminate: dedupe.ErrTerminated}
 	for name, reopen := range map[string]func(context.Context, *triage.Client){
 		"imported as done": func(ctx context.Context, d *triage.Client) {
 			must(importAll(ctx, d, lost))
@@ -189,7 +191,7 @@ func TestARetryThatWasTakenBackLeavesADuplicateItsResult(t *testing.T) {
 			insist(t.Context(), d, lost, action)
 			reply, err := dedupe.Do(t.Context(), d.Dedupe, lost, []byte(`{}`), dedupe.AtMostOnce(),
 				func(context.Context, *dedupe.Operation) (string, error) { return "ran", nil })
-			if !errors.Is(err, want) || !reply.Replayed {
+			if !errors.Is(err, want) || !reply.Skipped {
 				t.Errorf("%s, then %s: got %+v, %v, want a duplicate with the error %v", name, action, reply, err, want)
 			}
 		}
@@ -202,14 +204,14 @@ func TestAProducerGetsAnImportedFailure(t *testing.T) {
 	d, _ := newClient(nil)
 	lost := lostKeys(1)[0]
 	importFailed(t.Context(), d, lost)
-	stored := must(d.Dedupe.Load(t.Context(), lost))
+	stored := must(engine.FromClient(d.Dedupe).Load(t.Context(), lost))
 	sender := outbox.SendFunc(func(context.Context, store.OutboxBatch) error { return nil })
 	producer := must(dedupe.NewClient(memstore.New(), dedupe.Config{Sender: sender}))
 	messages := []dedupe.OutboxMessage{{To: "payouts", Operation: "payout", Key: lost.ID}}
 	err := outbox.Stage(t.Context(), producer, lost, messages,
 		func(store.Precondition, store.Record) (store.Record, error) { return stored, store.ErrConflict })
-	if !errors.Is(err, dedupe.ErrFailed) {
-		t.Errorf("got %v, want %v", err, dedupe.ErrFailed)
+	if !errors.Is(err, dedupe.ErrTerminated) {
+		t.Errorf("got %v, want %v", err, dedupe.ErrTerminated)
 	}
 }
 

@@ -39,7 +39,7 @@ func refundWorkerConfig() consumer.Config {
 		return callBank(ctx, http.MethodPost, key)
 	}
 	find := func(ctx context.Context, q reconcile.Query) (string, bool, error) {
-		id, err := callBank(ctx, http.MethodGet, q.Key)
+		id, err := callBank(ctx, http.MethodGet, q.DownstreamKey)
 		return id, id != "", err
 	}
 	cfg := consumer.Config{Operation: "refund", Store: dynamo.Table(os.Getenv("TABLE")), Handler: consumer.Call(pay)}

@@ -93,7 +93,7 @@ func returns(id string, err error) stepEffect {
 }
 
 func (d *day) find(_ context.Context, q reconcile.Query) (string, bool, error) {
-	i := slices.IndexFunc(d.Lines, func(l admin.StatementLine) bool { return l.Reference == q.Key })
+	i := slices.IndexFunc(d.Lines, func(l admin.StatementLine) bool { return l.Reference == q.DownstreamKey })
 	if i < 0 || d.blind {
 		return "", false, nil
 	}
@@ -122,7 +122,7 @@ func (d *day) refund(id string, effects ...stepEffect) {
 }
 
 func (d *day) decide(id string, action admin.Action) {
-	rec := must(d.client.Dedupe.Load(d.t.Context(), d.key(id)))
+	rec := must(engine.FromClient(d.client.Dedupe).Load(d.t.Context(), d.key(id)))
 	must(d.client.Decide(d.t.Context(), rec, admin.Decision{
 		Action: action, By: ann, Revision: rec.Revision, ResendBy: "ann", Verified: true, SkipSteps: true,
 	}))

@@ -62,7 +62,7 @@ func ExampleClient_Plan() {
 		func(context.Context, *dedupe.Operation) (string, error) {
 			return "", errors.New("the provider timed out")
 		})
-	rec, err := deduper.Load(ctx, key)
+	rec, err := (&admin.Client{Dedupe: deduper}).Load(ctx, key)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/audit"
@@ -99,7 +100,7 @@ func TestAllEventsShowsReplayedDuplicates(t *testing.T) {
 			t.Fatal(err)
 		}
 		n := len(sink.entries)
-		if n != 3 || sink.entries[2].Outcome != "replay" || sink.entries[2].From != sink.entries[2].To {
+		if n != 3 || sink.entries[2].Outcome != "skipped" || sink.entries[2].From != sink.entries[2].To {
 			t.Errorf("got %+v", sink.entries)
 		}
 	})
@@ -178,7 +179,7 @@ func TestAnOperatorsDecisionIsInTheTrailAndRawKeysOnlyIfWanted(t *testing.T) {
 		client := newClient(t, trail)
 		run(t, client, "K1")
 		key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "K1"}
-		rec, err := client.Load(t.Context(), key)
+		rec, err := engine.FromClient(client).Load(t.Context(), key)
 		if err != nil {
 			t.Fatal(err)
 		}

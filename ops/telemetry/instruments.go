@@ -136,10 +136,11 @@ func (t *Telemetry) precreateOperationSeries(ctx context.Context, operation stri
 		disposition queue.Disposition
 	}{
 		{outcome.Claimed, queue.Acked},
-		{outcome.Replay, queue.Acked},
+		{outcome.Skipped, queue.Acked},
 		{outcome.InProgress, queue.Nacked},
-		{outcome.Pending, queue.Nacked},
+		{outcome.Unknown, queue.Nacked},
 		{outcome.Failed, queue.DeadLettered},
+		{outcome.Terminated, queue.DeadLettered},
 		{outcome.KeyReuse, queue.DeadLettered},
 		{outcome.Exhausted, queue.DeadLettered},
 	} {

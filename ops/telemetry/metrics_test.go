@@ -53,7 +53,7 @@ func TestDeliveriesByWhatBecameOfThem(t *testing.T) {
 					attribute.String("claimonce.disposition", "acked"),
 				},
 			},
-			{1, "claimonce.deliveries", []attribute.KeyValue{attribute.String("claimonce.outcome", "replay")}},
+			{1, "claimonce.deliveries", []attribute.KeyValue{attribute.String("claimonce.outcome", "skipped")}},
 			{1, "claimonce.deliveries", []attribute.KeyValue{attribute.String("claimonce.outcome", "key_reuse")}},
 			{
 				1, "claimonce.dead_letters",
@@ -245,7 +245,7 @@ func TestWhatIsRareBeginsAtZero(t *testing.T) {
 		for name, label := range map[string]attribute.KeyValue{
 			"claimonce.incidents":    attribute.String("claimonce.kind", "effect_by_lost_owner"),
 			"claimonce.dead_letters": attribute.String("claimonce.reason", deadletter.MissingKey),
-			"claimonce.deliveries":   attribute.String("claimonce.outcome", "replay"),
+			"claimonce.deliveries":   attribute.String("claimonce.outcome", "skipped"),
 		} {
 			found := false
 			for _, s := range h.collect() {

@@ -77,7 +77,7 @@ func (d *deliverySpan) end(e consumer.Event, l seriesLabels, took time.Duration)
 	defer d.span.End(trace.WithTimestamp(d.startedAt.Add(took)))
 	d.span.SetAttributes(
 		operationKey.String(l.operation), dispositionKey.String(l.disposition), outcomeKey.String(l.outcome),
-		attribute.Bool("claimonce.replayed", e.Replayed),
+		attribute.Bool("claimonce.skipped", e.Skipped),
 	)
 	if e.Key.ID != "" {
 		d.span.SetAttributes(attribute.String("claimonce.key.hash", e.Key.Hash()))

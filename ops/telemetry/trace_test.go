@@ -75,7 +75,7 @@ func TestDuplicatesAreLinkedToTheFirstRun(t *testing.T) {
 			linked = linked || l.SpanContext.SpanID() == first.SpanContext().SpanID() &&
 				l.SpanContext.TraceID() == first.SpanContext().TraceID()
 		}
-		if !linked || textOf(second, "claimonce.replayed") != "true" {
+		if !linked || textOf(second, "claimonce.skipped") != "true" {
 			t.Errorf("the duplicate's links are %v, want the first run's span", second.Links())
 		}
 	})
@@ -257,8 +257,8 @@ func TestUSR17_SpanOfAReplayedFailure(t *testing.T) {
 		}
 		for i, want := range []bool{false, true} {
 			got := h.spans.Ended()[i].Attributes()
-			if !slices.Contains(got, attribute.Bool("claimonce.replayed", want)) {
-				t.Errorf("got %v, want claimonce.replayed=%v", got, want)
+			if !slices.Contains(got, attribute.Bool("claimonce.skipped", want)) {
+				t.Errorf("got %v, want claimonce.skipped=%v", got, want)
 			}
 		}
 	})

@@ -72,7 +72,7 @@ func checkResultBytes(t *testing.T, e env) {
 			key := keyOf(t)
 			op := want(t, newDedupeClient(t, e.store, dedupe.Config{}), key, `{}`, outcome.Claimed).Operation
 			run(t, engine.WrapOpaque[dedupe.Operation](op), store.Result{Body: []byte(body + filling)}, nil)
-			a := want(t, newDedupeClient(t, e.again(t), dedupe.Config{}), key, `{}`, outcome.Replay)
+			a := want(t, newDedupeClient(t, e.again(t), dedupe.Config{}), key, `{}`, outcome.Skipped)
 			if got := replayed(t, newDedupeClient(t, e.again(t), dedupe.Config{}), a); got != body+filling {
 				t.Errorf("replayed %q, want the bytes that the handler returned: %q", got, body)
 			}
@@ -100,7 +100,7 @@ func checkCompletionTooLarge(t *testing.T, e env) {
 			if set.State != store.StateCompleted || set.Err != nil || runs != 1 {
 				t.Fatalf("ended as %v (%v) after %d runs, want completed after one", set.State, set.Err, runs)
 			}
-			a := want(t, client, key, `{}`, outcome.Replay)
+			a := want(t, client, key, `{}`, outcome.Skipped)
 			res := a.Record.Result
 			if res == nil || res.Omitted != store.OmittedTooLarge || res.Status != 201 || len(res.Body) > 0 {
 				t.Errorf("replayed %+v, want the status and that the body is omitted", res)
@@ -119,7 +119,7 @@ func noise(seed byte, size int) string {
 // replayed is what a duplicate gets.
 func replayed(t *testing.T, client *dedupe.Client, a engine.ClaimResult) string {
 	t.Helper()
-	res, err := client.Result(t.Context(), a.Record)
+	res, err := engine.FromClient(client).ReplayResult(t.Context(), a.Record)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -140,7 +140,7 @@ func checkFreshProcess(t *testing.T, e env) {
 		"completed": {func(t *testing.T, op *dedupe.Operation) {
 			t.Helper()
 			run(t, op, store.Result{Body: []byte("secret")}, nil)
-		}, outcome.Replay},
+		}, outcome.Skipped},
 		"failed": {func(t *testing.T, op *dedupe.Operation) {
 			t.Helper()
 			run(t, op, store.Result{}, dedupe.Permanent(errors.New("declined")))
@@ -149,7 +149,7 @@ func checkFreshProcess(t *testing.T, e env) {
 		"unknown": {func(t *testing.T, op *dedupe.Operation) {
 			t.Helper()
 			run(t, op, store.Result{}, dedupe.Unknown(errors.New("timeout")))
-		}, outcome.Pending},
+		}, outcome.Unknown},
 		"retryable": {func(t *testing.T, op *dedupe.Operation) {
 			t.Helper()
 			run(t, op, store.Result{}, dedupe.NotCommitted(errors.New("refused")))

@@ -77,7 +77,7 @@ func (pendingTransaction) Discard(context.Context) {}
 //
 // key names this transaction. If it was used before and is still remembered (by default for 29 days), nothing is
 // written. The error then wraps [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages differ. So it is safe to
-// call SendTx again after any error. A key that an operator has terminated gives [dedupe.ErrFailed].
+// call SendTx again after any error. A key that an operator has terminated gives [dedupe.ErrTerminated].
 // [Store.CompareAndSwapWith] describes the other errors and the limits.
 func SendTx(
 	ctx context.Context, client *dedupe.Client, writes []types.TransactWriteItem,

@@ -70,7 +70,7 @@ func Example() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		fmt.Println(reply.Value, "replayed:", reply.Replayed)
+		fmt.Println(reply.Value, "replayed:", reply.Skipped)
 	}
 	// Output:
 	// paying

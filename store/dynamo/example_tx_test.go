@@ -28,7 +28,7 @@ func ExampleTx() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		fmt.Println("replayed:", reply.Replayed)
+		fmt.Println("replayed:", reply.Skipped)
 	}
 	// Output:
 	// replayed: false

@@ -67,7 +67,7 @@ func ExampleStore_wrapper() {
 	if _, err := dedupe.Do(ctx, client, key, []byte("12.50"), dedupe.AtLeastOnce(), handler); err != nil {
 		log.Fatal(err)
 	}
-	if _, err := client.Load(ctx, key); err != nil {
+	if _, err := dedupe.StatusOf[string](ctx, client, key); err != nil {
 		log.Fatal(err)
 	}
 	if _, err := records.Describe().List(ctx, store.Query{}); err != nil { // A reconciler makes this call.

@@ -178,7 +178,7 @@ func contend(t *testing.T, holder, contender *dedupe.Client) (taken bool) {
 		t.Errorf("the holder ended as %v, %v and was told %v; it lost its lease: %v",
 			set.Outcome, set.Err, cause, taken)
 	}
-	if got := string(want(t, holder, key, `{}`, outcome.Replay).Record.Result.Body); got != winner {
+	if got := string(want(t, holder, key, `{}`, outcome.Skipped).Record.Result.Body); got != winner {
 		t.Errorf("replayed %q, want the %s's result", got, winner)
 	}
 	return taken
@@ -194,8 +194,8 @@ func TestDDB08_ANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 	}{
 		"rerun":                                 {dedupe.AtLeastOnce(), false, outcome.Claimed},
 		"rerun unless started, nothing started": {dedupetest.RecoveryWithoutLookups(), false, outcome.Claimed},
-		"rerun unless started, started":         {dedupetest.RecoveryWithoutLookups(), true, outcome.Pending},
-		"no_rerun":                              {dedupe.AtMostOnce(), false, outcome.Pending},
+		"rerun unless started, started":         {dedupetest.RecoveryWithoutLookups(), true, outcome.Unknown},
+		"no_rerun":                              {dedupe.AtMostOnce(), false, outcome.Unknown},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -48,7 +48,7 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 		},
 		"by a duplicate": func(t *testing.T, _ till, client *dedupe.Client, key store.Key) store.Record {
 			runs(t, client, key, plain)
-			return want(t, client, key, `{}`, outcome.Replay).Record
+			return want(t, client, key, `{}`, outcome.Skipped).Record
 		},
 		"in a transaction": func(t *testing.T, r till, client *dedupe.Client, key store.Key) store.Record {
 			return runs(t, client, key, func(op *dedupe.Operation) error { return dynamo.Tx(op, r.add("s-1")) })
@@ -86,7 +86,7 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 				}
 				pass(6*24*time.Hour + 23*time.Hour) // until shortly before the record is forgotten
 				if got := replayed(t, client,
-					want(t, client, key, `{}`, outcome.Replay)); got != string(large.Body) {
+					want(t, client, key, `{}`, outcome.Skipped)); got != string(large.Body) {
 					t.Errorf("replayed %d bytes, want the %d that were returned", len(got), len(large.Body))
 				}
 			})

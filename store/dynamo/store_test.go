@@ -213,7 +213,7 @@ func TestRequestsOfEachPath(t *testing.T) {
 			h.requests(t, "in_progress", 1, func() { want(t, client, key, `{}`, outcome.InProgress) })
 			h.requests(t, "key_reuse", 1, func() { want(t, client, key, `[]`, outcome.KeyReuse) })
 			h.requests(t, "completion", 1, func() { run(t, op, store.Result{Body: []byte("ok")}, nil) })
-			h.requests(t, "replay", 1, func() { want(t, client, key, `{}`, outcome.Replay) })
+			h.requests(t, "replay", 1, func() { want(t, client, key, `{}`, outcome.Skipped) })
 			h.requests(t, "key_reuse", 1, func() { want(t, client, key, `[]`, outcome.KeyReuse) })
 			pass(30 * 24 * time.Hour)
 			h.requests(t, "expired key", 1, func() { want(t, client, key, `[]`, outcome.Claimed) })
@@ -226,7 +226,7 @@ func TestRequestsOfEachPath(t *testing.T) {
 					run(t, engine.WrapOpaque[dedupe.Operation](op), store.Result{Body: []byte(noise(1, 3000))}, nil)
 				})
 			var a engine.ClaimResult
-			h.requests(t, "duplicate", 1, func() { a = want(t, client, key, `{}`, outcome.Replay) })
+			h.requests(t, "duplicate", 1, func() { a = want(t, client, key, `{}`, outcome.Skipped) })
 			h.requests(t, "its result", 0, func() { replayed(t, client, a) })
 			pass(30 * 24 * time.Hour)
 			h.requests(t, "expired key", 1, func() { want(t, client, key, `{}`, outcome.Claimed) })
@@ -274,9 +274,9 @@ func TestRequestsOfEachPath(t *testing.T) {
 			h.requests(t, "step start", 1, func() { startStep(t, engine.WrapOpaque[dedupe.Operation](op), "charge") })
 			pass(2 * time.Minute)
 			h.requests(t, "first sight of an abandoned record", 2, func() {
-				want(t, client, key, `{}`, outcome.Pending)
+				want(t, client, key, `{}`, outcome.Unknown)
 			})
-			h.requests(t, "pending", 1, func() { want(t, client, key, `{}`, outcome.Pending) })
+			h.requests(t, "pending", 1, func() { want(t, client, key, `{}`, outcome.Unknown) })
 			var c *engine.ReconcileLease
 			var err error
 			h.requests(t, "taking a case", 2, func() {
@@ -376,8 +376,8 @@ func TestOldDuplicateIsRejected(t *testing.T) {
 		if _, err := do(); err != nil {
 			t.Fatal(err)
 		}
-		if within, err := do(); err != nil || !within.Replayed {
-			t.Errorf("within the window, the duplicate got %v, replayed %v; want its record", err, within.Replayed)
+		if within, err := do(); err != nil || !within.Skipped {
+			t.Errorf("within the window, the duplicate got %v, replayed %v; want its record", err, within.Skipped)
 		}
 		time.Sleep(2 * window)
 		if got, err := do(); !errors.Is(err, dedupe.ErrFailed) {

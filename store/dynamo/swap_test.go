@@ -56,7 +56,7 @@ func TestDDB01_ARepeatRejectedByItsOwnFirstTryIsSuccess(t *testing.T) {
 			t.Errorf("ended as %v, %v after %d runs, want completed and applied after one",
 				set.State, set.Outcome, runs)
 		}
-		want(t, client, key, `{}`, outcome.Replay)
+		want(t, client, key, `{}`, outcome.Skipped)
 	})
 }
 
@@ -86,7 +86,7 @@ func TestDDB04_ExpiredRecordIsClaimedAnewByOne(t *testing.T) {
 		if h.item(t, key.StoreID()) == nil {
 			t.Fatal("the expired item is gone")
 		}
-		if rec, err := client.Load(t.Context(), key); err != nil || rec.State != store.StateAbsent {
+		if rec, err := engine.FromClient(client).Load(t.Context(), key); err != nil || rec.State != store.StateAbsent {
 			t.Errorf("Load finds %v, %v, want nothing: it has expired", rec.State, err)
 		}
 		var claimed, busy atomic.Int32
@@ -151,8 +151,9 @@ func TestDDB17_StaleReadsNeverHideTheWinner(t *testing.T) {
 				pass(10 * time.Millisecond)
 				want(t, client, key, `{}`, outcome.InProgress)
 				run(t, engine.WrapOpaque[dedupe.Operation](op), store.Result{Body: make([]byte, 3000)}, nil)
-				want(t, client, key, `{}`, outcome.Replay)
-				if rec, err := client.Load(t.Context(), key); err != nil || rec.State != store.StateCompleted {
+				want(t, client, key, `{}`, outcome.Skipped)
+				rec, err := engine.FromClient(client).Load(t.Context(), key)
+				if err != nil || rec.State != store.StateCompleted {
 					t.Errorf("Load finds %v, %v, want completed", rec.State, err)
 				}
 			})
@@ -296,7 +297,7 @@ func lateOutcome(t *testing.T, h harness, size int) {
 		t.Errorf("its handler was told %v, want lease expired", cause)
 	}
 	h.wantStored(t, key, before)
-	a := want(t, client, key, `{}`, outcome.Replay)
+	a := want(t, client, key, `{}`, outcome.Skipped)
 	if got := replayed(t, client, a); got != noise(2, size) {
 		t.Errorf("replayed %.20q, want the successor's result", got)
 	}

@@ -20,7 +20,7 @@ func Example() {
 	deliver := func() {
 		send := func(context.Context, *dedupe.Operation) (string, error) { return "sent", nil }
 		reply, err := dedupe.Do(context.Background(), client, key, []byte(`{}`), dedupe.AtLeastOnce(), send)
-		fmt.Println("duplicate:", reply.Replayed, err)
+		fmt.Println("duplicate:", reply.Skipped, err)
 	}
 	deliver()
 	deliver()

@@ -116,7 +116,7 @@ func TestBeginWaitsForTheStandby(t *testing.T) {
 		pair.ReconnectStandby()
 		return 1, nil
 	})
-	wantErr(t, err, dedupe.ErrOutcomePending) // The step did not run, so the handler's success does not count.
+	wantErr(t, err, dedupe.ErrOutcomeUnknown) // The step did not run, so the handler's success does not count.
 }
 
 func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {

@@ -87,7 +87,7 @@ func TestHandlerCannotCommitUnnoticed(t *testing.T) {
 		db := stdlib.OpenDBFromPool(b.pool)
 		return postgres.SQLTx(ctx, op, db, func(tx *sql.Tx) (int64, error) { return 0, tx.Commit() })
 	})
-	wantErr(t, err, dedupe.ErrOutcomePending)
+	wantErr(t, err, dedupe.ErrOutcomeUnknown)
 }
 
 // A retry would repeat the committed writes, and a completion would lack the rolled back ones.
@@ -101,14 +101,14 @@ func TestStatementThatEndsTheTransactionIsNoticed(t *testing.T) {
 				return 0, err
 			})
 		})
-		wantErr(t, err, dedupe.ErrOutcomePending)
+		wantErr(t, err, dedupe.ErrOutcomeUnknown)
 		_, err = b.do(t, numbered(2), func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 			return postgres.SQLTx(ctx, op, stdlib.OpenDBFromPool(b.pool), func(tx *sql.Tx) (int64, error) {
 				_, err := tx.ExecContext(ctx, statement)
 				return 0, err
 			})
 		})
-		wantErr(t, err, dedupe.ErrOutcomePending)
+		wantErr(t, err, dedupe.ErrOutcomeUnknown)
 	}
 }
 

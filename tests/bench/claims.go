@@ -183,7 +183,7 @@ func claimAndComplete(ctx context.Context, client *dedupe.Client, key dedupe.Key
 		func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 			return dedupe.Result{Body: []byte(`{"id":"re_1"}`)}, nil
 		})
-	if reply.Replayed {
+	if reply.Skipped {
 		return fmt.Errorf("the new key %v was replayed from its record", key)
 	}
 	return err

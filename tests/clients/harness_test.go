@@ -15,6 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/provider"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -42,7 +43,7 @@ func inStep(t *testing.T, recovery dedupe.Recovery, f call) store.State {
 				return "id", f(ctx)
 			})
 		})
-	rec, err := client.Load(t.Context(), key)
+	rec, err := engine.FromClient(client).Load(t.Context(), key)
 	if err != nil {
 		t.Error(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -25,24 +26,32 @@ const (
 	partPromised = "Only a part of this package's API is promised: see docs/upgrading.md."
 )
 
-// promisedParts match the lines that applications need of the two contracts.
-// Applications only pass the interfaces along, so their methods are left out.
+// promisedParts match the lines that applications need of these packages. Applications only pass the interfaces of the
+// two contracts along, so their methods are left out. The errors of package outcome are promised in dedupe, but the
+// fields of their types can be pinned only where they are declared.
 var promisedParts = map[string]*regexp.Regexp{
+	"dedupe/outcome": regexp.MustCompile(`^const |^(type |method \()(Outcome|Incident)\b|^type \w+Error struct`),
 	"store": regexp.MustCompile(`^(type |method \(\*?)(Key|Result|ReplayMode|OutboxMessage|OutboxBatch|State)\b` +
 		`|^const (State|Replay|Omitted|Max)|^var Err|^type (Store|Sender|Transaction) interface$`),
 	"queue": regexp.MustCompile(`^(type |method \(\*?)(Message|Attribute|Disposition)\b` +
-		`|^const (Default|\w+ Disposition)|^var Err|^type Source interface$`),
+		`|^const (Default|\w+ Disposition)|^var Err|^type Source interface$` +
+		`|^type Settlement struct($|, (Reason|Detail|Attempts|History) )`), // what explains a dead letter
 }
 
 // driverMethod matches the methods that only claimonce calls on our own stores, sources and senders.
 var driverMethod = regexp.MustCompile(`^method \(\*?(Store|Source|Sender|SendFunc)\) ` +
 	`(Describe|Load|CompareAndSwap|CompareAndSwapWith|List|Size|Purge|Remove|Strip|Receive|Extend|Settle|Adopt)\(`)
 
+// exceptedName matches the names of promised packages whose comments say that they are not promised.
+var exceptedName = regexp.MustCompile(`^(dedupe/outbox: func Stage|store/memstore: method .* All` +
+	`|ops/telemetry: method .* WatchAudit)\(`)
+
 func isPromised(folder, comment, name string) bool {
 	if part := promisedParts[folder]; part != nil && strings.Contains(comment, partPromised) {
 		return part.MatchString(name)
 	}
-	return !strings.Contains(comment, notPromised) && !driverMethod.MatchString(name)
+	return !strings.Contains(comment, notPromised) && !driverMethod.MatchString(name) &&
+		!exceptedName.MatchString(folder+": "+name)
 }
 
 func TestPromisedAPI(t *testing.T) {
@@ -82,6 +91,28 @@ func TestPromisedAPI(t *testing.T) {
 	for _, name := range got {
 		if !slices.Contains(want, name) {
 			t.Errorf("new (run make golden to promise it): %s", name)
+		}
+	}
+}
+
+func TestPromisedNamesNeedOnlyPromisedTypes(t *testing.T) {
+	t.Parallel()
+	list, err := os.ReadFile("api.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ours := map[string]bool{}
+	for folder := range publicPackages(t) {
+		ours[path.Base(folder)] = true
+	}
+	delete(ours, "sqs") // In a declaration, that is the SDK's package.
+	qualifiedName := regexp.MustCompile(`\b([a-z]\w*)\.([A-Z]\w*)`)
+	for line := range strings.Lines(string(list)) {
+		for _, m := range qualifiedName.FindAllStringSubmatch(line, -1) {
+			declaration := regexp.MustCompile(`\b` + m[1] + `: (type|const) ` + m[2] + `\b`)
+			if ours[m[1]] && !declaration.Match(list) {
+				t.Errorf("%s is not promised, but this needs it: %s", m[0], line)
+			}
 		}
 	}
 }

@@ -73,7 +73,7 @@ func setLongDurations(ctx context.Context, d time.Duration) map[string]error {
 		}),
 		"dedupe.Config.Window":                     newWorkerWith(func(c *consumer.Config) { c.Dedupe.Window = d }),
 		"dedupe.Config.Lease":                      newWorkerWith(func(c *consumer.Config) { c.Dedupe.Lease = d }),
-		"consumer.Advanced.PendingTimeout":         newWorkerWith(func(c *consumer.Config) { c.PendingTimeout = d }),
+		"consumer.Advanced.UnknownTimeout":         newWorkerWith(func(c *consumer.Config) { c.UnknownTimeout = d }),
 		"adapters/kafka.Config.Retention":          kafka.Topic("t", kafka.Config{Retention: d}).Check(ctx),
 		"adapters/sqs.Config.SourceQueueRetention": errorOf(sqs.New(nil, "", sqs.Config{SourceQueueRetention: d})),
 		"store/s3blob.Config.Window":               errorOf(s3blob.New(nil, "b", s3blob.Config{Window: d})),

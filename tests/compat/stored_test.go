@@ -22,6 +22,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/audit"
@@ -54,9 +55,9 @@ func TestSealedBodiesOfVersion01Open(t *testing.T) {
 		})
 		key := dedupe.Key{Tenant: "acme", Operation: "payout", ID: "sealed"}
 		need(t, outbox.Flush(t.Context(), client, key))
-		rec, err := client.Load(t.Context(), key)
+		rec, err := engine.FromClient(client).Load(t.Context(), key)
 		need(t, err)
-		res, err := client.Result(t.Context(), rec)
+		res, err := engine.FromClient(client).ReplayResult(t.Context(), rec)
 		got = append(got, fmt.Sprintf("result: %d bytes, %.20s", len(res.Body), res.Body))
 		if err != nil || !slices.Equal(got, pinned.Want) {
 			t.Errorf("got %q, %v, want %q", got, err, pinned.Want)

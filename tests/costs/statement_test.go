@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/store"
@@ -57,7 +58,7 @@ func takeSample(tb testing.TB) sample {
 	if spent.write > 0 {
 		tb.Errorf("a comparison has cost %g write units, want none", spent.write)
 	}
-	rec, err := h.client.Load(tb.Context(), refundKey(0))
+	rec, err := engine.FromClient(h.client).Load(tb.Context(), refundKey(0))
 	if err != nil {
 		tb.Fatal(err)
 	}

@@ -42,7 +42,7 @@ func pay(_ context.Context, key, outcome string) (string, error) {
 }
 
 func lookup(_ context.Context, q reconcile.Query) (id string, found bool, err error) {
-	return "tx_" + q.Key, true, nil
+	return "tx_" + q.DownstreamKey, true, nil
 }
 
 // worker runs a worker with its reconciler and an audit trail. Its user has the name of its operation.

@@ -19,6 +19,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 	"github.com/claimonce/claimonce/store/postgres"
@@ -51,7 +52,7 @@ func TestFoundChargeStaysListedUntilTheClientRetries(t *testing.T) {
 		}
 		charge := func(_ context.Context, key string, _ int) (string, error) { return bank.execute(key) }
 		find := func(ctx context.Context, key string) (string, bool, error) {
-			return bank.Find(ctx, reconcile.Query{Key: key})
+			return bank.Find(ctx, reconcile.Query{DownstreamKey: key})
 		}
 		recovery := chargeRoute(e, mux, charge, find)
 		post := func() (status int) {
@@ -68,7 +69,8 @@ func TestFoundChargeStaysListedUntilTheClientRetries(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		rec, err := e.Dedupe().Load(t.Context(), dedupe.Key{Tenant: "ann", Operation: "pay", ID: "order-3"})
+		key := dedupe.Key{Tenant: "ann", Operation: "pay", ID: "order-3"}
+		rec, err := engine.FromClient(e.Dedupe()).Load(t.Context(), key)
 		if err != nil || !rec.Partial() || rec.Attention.Reasons == 0 {
 			t.Errorf("got %+v and %v, want a listed record with a completed step", rec, err)
 		}
@@ -96,7 +98,7 @@ func chargeRoute(
 		return id, err
 	}
 	findCharge := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-		return find(ctx, q.Key)
+		return find(ctx, q.DownstreamKey)
 	}
 	recovery := reconcile.Lookup(2*time.Minute, reconcile.Step("charge", findCharge))
 	mux.Handle("POST /payments", idemhttp.JSON(e, "pay", recovery, http.StatusCreated, pay))

@@ -117,7 +117,7 @@ func TestLogShowsFailuresKeysAndDuplicates(t *testing.T) {
 		cfg.Dedupe.LogRawKeys = true
 		logger := cfg.Logger
 		cfg.Observe = func(ctx context.Context, e consumer.Event) {
-			logger.InfoContext(ctx, "delivery", "key", e.Key.ID, "ran", e.Ran, "duplicate", e.Replayed)
+			logger.InfoContext(ctx, "delivery", "key", e.Key.ID, "ran", e.Ran, "duplicate", e.Skipped)
 		}
 		env.start(t)
 		for range 2 {

@@ -170,7 +170,7 @@ func TestCrashAfterTheLastStepLosesNoOutboxMessage(t *testing.T) {
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
 		transfers := map[string]int{}
 		find := func(_ context.Context, q reconcile.Query) (string, bool, error) {
-			return q.Key, transfers[q.Key] > 0, nil
+			return q.DownstreamKey, transfers[q.DownstreamKey] > 0, nil
 		}
 		// A key from the body can have characters that a key in an attribute must not have.
 		cfg := consumer.Config{Operation: "payout", Key: consumer.KeyField("/order", "/line")}

@@ -44,7 +44,7 @@ func TestLookupThatSeesOnlyPaidTransfersOrdersASecondOne(t *testing.T) {
 	t.Parallel()
 	bank := &pendingBank{keyLog{loses: 1}}
 	find := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-		return bank.FindPaid(ctx, q.Key) // Wrong: a pending transfer is not found.
+		return bank.FindPaid(ctx, q.DownstreamKey) // Wrong: a pending transfer is not found.
 	}
 	cfg := consumer.Config{Operation: "transfer", Handler: consumer.Call(bank.Refund)}
 	cfg.Recovery = reconcile.Lookup(maxLatency, find)

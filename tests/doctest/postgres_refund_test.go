@@ -60,7 +60,7 @@ func (b *keylessBank) Refund(_ context.Context, key string, _ Refund) (string, e
 }
 
 func (b *keylessBank) Find(_ context.Context, q reconcile.Query) (id string, found bool, _ error) {
-	return "re_1", slices.Contains(b.paid, q.Key), nil
+	return "re_1", slices.Contains(b.paid, q.DownstreamKey), nil
 }
 
 // refundRow runs one refund, and returns the state of its row.

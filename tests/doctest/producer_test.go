@@ -160,7 +160,7 @@ func startPayoutWorker(
 			return "po_1", nil
 		}),
 		Observe: func(_ context.Context, e consumer.Event) {
-			if e.Replayed {
+			if e.Skipped {
 				counts.replays.Add(1)
 			}
 		},

@@ -19,7 +19,7 @@ func TestReadmeReconcilerPaysOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		provider := &silentProvider{paid: map[string]string{}}
 		find := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-			id, err = provider.FindRefund(ctx, q.Key) // You write this. It returns "" if there is no such refund.
+			id, err = provider.FindRefund(ctx, q.DownstreamKey) // You write this. It returns "" if there is none.
 			return id, id != "", err
 		}
 		// Two minutes is the longest that a request can need to take effect.

@@ -97,7 +97,7 @@ func TestSameKeyPaysTwiceAtABankThatIgnoresKeys(t *testing.T) {
 func workerWithLookup(bank *fakeBank) consumer.Config {
 	cfg := refundWorker(bank)
 	find := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-		id, err = bank.FindRefund(ctx, q.Key) // You write this. It returns "" if there is no such refund.
+		id, err = bank.FindRefund(ctx, q.DownstreamKey) // You write this. It returns "" if there is none.
 		return id, id != "", err
 	}
 	// Two minutes is the longest that a request can need to take effect.
@@ -117,7 +117,7 @@ func TestLookupThatDropsItsErrorPaysTwice(t *testing.T) {
 	bank := bankThatLosesAResponse()
 	bank.searchFails = 1
 	find := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-		id, _ = bank.FindRefund(ctx, q.Key) // Wrong: a failed search now means "not found".
+		id, _ = bank.FindRefund(ctx, q.DownstreamKey) // Wrong: a failed search now means "not found".
 		return id, id != "", nil
 	}
 	cfg := refundWorker(bank)
@@ -169,7 +169,7 @@ func TestLookupThatFindsADeclineLosesTheRefund(t *testing.T) {
 	t.Parallel()
 	bank := newListingBank("declined")
 	find := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-		entry, err := bank.Search(ctx, q.Key)
+		entry, err := bank.Search(ctx, q.DownstreamKey)
 		return entry.ID, entry.ID != "", err // Wrong: this also finds a declined request.
 	}
 	bank.wantRequests(t, find, consumertest.Completed, 1)
@@ -177,7 +177,7 @@ func TestLookupThatFindsADeclineLosesTheRefund(t *testing.T) {
 
 func lookupByStatus(bank *listingBank) reconcile.LookupFunc {
 	find := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-		entry, err := bank.Search(ctx, q.Key)
+		entry, err := bank.Search(ctx, q.DownstreamKey)
 		if err != nil || entry.Status == "declined" {
 			return "", false, err
 		}

@@ -163,7 +163,7 @@ func TestFIFOPendingGroups(t *testing.T) {
 					t.Errorf("ran %q, %d dead letters, %d groups blocked; want both groups to go on",
 						r.IDsInRunOrder(), deadLetters, h.BlockedGroups)
 				}
-				m := r.cloud.wantDead(deadletter.OutcomePending, `{"amount":1}`)
+				m := r.cloud.wantDead(deadletter.OutcomeUnknown, `{"amount":1}`)
 				if m.Attributes["Claimonce-Identity"] == "" {
 					t.Errorf("dead letter %+v, want its key named", m)
 				}

@@ -112,7 +112,7 @@ func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 				t.Errorf("%d attempts of %s are counted, want 1", rec.Retry.Attempt, id)
 			}
 			es := r.EventsFor(ids[i])
-			if e := es[len(es)-1]; i == 0 && !e.Replayed {
+			if e := es[len(es)-1]; i == 0 && !e.Skipped {
 				t.Errorf("got %+v at last, want a replay", e)
 			}
 		}
@@ -153,7 +153,7 @@ func TestSQS11_FIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 				}
 				h.WantRuns("k", 1)
 				es := h.EventsFor(again)
-				if e := es[len(es)-1]; e.Disposition != queue.Acked || !e.Replayed {
+				if e := es[len(es)-1]; e.Disposition != queue.Acked || !e.Skipped {
 					t.Errorf("got %+v of the second message at last, want a replay", e)
 				}
 				if rec := h.cloud.record(keyOf("k")); rec.Retry.Attempt != 1 {

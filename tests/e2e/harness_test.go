@@ -152,20 +152,20 @@ func (b *bank) stepLookups(void bool) []reconcile.StepLookup {
 func (b *bank) lookupFunc(void bool) reconcile.LookupFunc {
 	return func(ctx context.Context, q reconcile.Query) (id string, found bool, _ error) {
 		b.mu.Lock()
-		b.lookups[q.Operation.ID]++
+		b.lookups[q.Key.ID]++
 		b.mu.Unlock()
 		if err := wait(ctx, b.takes); err != nil {
 			return "", false, err
 		}
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if b.silent[q.Operation.ID] {
+		if b.silent[q.Key.ID] {
 			return "", false, errors.New("the bank has not booked it yet")
 		}
 		if void {
-			_ = b.Void(q.Key) // Only a journal can fail.
+			_ = b.Void(q.DownstreamKey) // Only a journal can fail.
 		}
-		return "found", b.HasPaid(q.Key), nil
+		return "found", b.HasPaid(q.DownstreamKey), nil
 	}
 }
 

@@ -40,7 +40,7 @@ func TestHandlerOfThirteenHours(t *testing.T) {
 			switch {
 			case e.Outcome == outcome.InProgress:
 				inProgress++
-			case e.Replayed:
+			case e.Skipped:
 				replayed++
 			case e.Disposition == queue.DeadLettered || e.Disposition == queue.Abandoned:
 				t.Errorf("got %+v", e)

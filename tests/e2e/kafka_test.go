@@ -144,7 +144,7 @@ func rebalanceBehindARecord(t *testing.T, prepare func(*topic), wantReplayed int
 		for _, key := range keys {
 			h.WantRuns(key, 1)
 			for _, e := range h.toldOf(key) {
-				if e.Replayed {
+				if e.Skipped {
 					replayed++
 				}
 			}
@@ -185,7 +185,7 @@ func TestKAF07_ForgottenPositionsAndAShortWindow(t *testing.T) {
 				t.Errorf("%s: got %+v, want it too old", old[i], e)
 			}
 			es = h.toldOf(young[i])
-			if e := es[len(es)-1]; !e.Replayed {
+			if e := es[len(es)-1]; !e.Skipped {
 				t.Errorf("%s: got %+v, want it replayed", young[i], e)
 			}
 		}

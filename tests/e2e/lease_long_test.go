@@ -237,7 +237,7 @@ func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
 							id, rec.Retry.Attempt, rec.Downstream.VoidGeneration)
 					}
 					for _, e := range h.toldOf(id) {
-						if e.Disposition == queue.Abandoned || e.Outcome == outcome.Pending {
+						if e.Disposition == queue.Abandoned || e.Outcome == outcome.Unknown {
 							t.Errorf("got %+v, want its worker to keep it", e)
 						}
 					}

@@ -21,13 +21,13 @@ func TestUSR16_AnHourOfOutageCostsNoDeadLetterAndNoAttempt(t *testing.T) {
 			w := r.StartWorker()
 			defer w.Stop()
 			elapse(30*time.Minute + 7*time.Second) // between two probes
-			if h := w.Health(); !errors.Is(h.ProviderErr, errPlain) || h.Parked != n || !h.Ready() ||
+			if h := w.Health(); !errors.Is(h.ProviderErr, errPlain) || h.Waiting != n || !h.Ready() ||
 				!h.FailingSince.Equal(began) {
 				t.Errorf("got %+v, want it ready, with %d messages that wait for the provider", h, n)
 			}
 			o.WantRecovery(n, 700)
 			r.cloud.wantEmpty()
-			if h := w.Health(); h.ProviderErr != nil || h.Parked != 0 {
+			if h := w.Health(); h.ProviderErr != nil || h.Waiting != 0 {
 				t.Errorf("got %+v, want the outage over", h)
 			}
 			for _, want := range []string{"the provider is unavailable", "no longer waiting for the provider"} {

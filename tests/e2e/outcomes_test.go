@@ -60,9 +60,9 @@ func TestUSR17_ReplayedFailureSaysSo(t *testing.T) {
 		for i, want := range []bool{false, true} {
 			id := h.cloud.keyed("k", `{"amount":1}`)
 			elapse(time.Minute)
-			got, deadLetter := h.FirstEvent(id).Replayed, fmt.Sprint(h.cloud.deadLetters()[i].Attributes)
-			if got != want || strings.Contains(deadLetter, `"replayed":true`) != want {
-				t.Errorf("got Replayed %v and the dead letter %s, want %v in both", got, deadLetter, want)
+			got, deadLetter := h.FirstEvent(id).Skipped, fmt.Sprint(h.cloud.deadLetters()[i].Attributes)
+			if got != want || strings.Contains(deadLetter, `"skipped":true`) != want {
+				t.Errorf("got Skipped %v and the dead letter %s, want %v in both", got, deadLetter, want)
 			}
 		}
 	})

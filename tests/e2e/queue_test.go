@@ -119,7 +119,7 @@ func TestSQS22_DeleteFails(t *testing.T) {
 		w.Stop()
 		h.WantRuns("k", 1)
 		es := h.EventsFor(id)
-		if len(es) < 2 || es[0].Err == nil || !es[len(es)-1].Replayed {
+		if len(es) < 2 || es[0].Err == nil || !es[len(es)-1].Skipped {
 			t.Errorf("got %+v, want a failed delete, then a replay", es)
 		}
 		if rec := h.cloud.record(keyOf("k")); rec.Retry.Attempt != 1 {

@@ -24,7 +24,7 @@ import (
 func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		b := newBank()
-		h.Config.Recovery, h.Config.Dedupe.MaxAttempts, h.Config.PendingTimeout = b.lookup(maxLatency), 3, time.Hour
+		h.Config.Recovery, h.Config.Dedupe.MaxAttempts, h.Config.UnknownTimeout = b.lookup(maxLatency), 3, time.Hour
 		var fixed atomic.Bool
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
 			switch id := op.Key().ID; {
@@ -50,7 +50,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 		last := func(id string) consumer.Event { es := h.toldOf(id); return es[len(es)-1] }
 		for id, reason := range map[string]string{
 			"exhausted": deadletter.Exhausted, "finished": deadletter.Exhausted, "declined": deadletter.Failed,
-			"paid": deadletter.OutcomePending, "unpaid": deadletter.OutcomePending,
+			"paid": deadletter.OutcomeUnknown, "unpaid": deadletter.OutcomeUnknown,
 		} {
 			if e := last(id); e.Disposition != queue.DeadLettered || e.Reason != reason {
 				t.Errorf("%s: got %+v, want a dead letter with the reason %s", id, e, reason)
@@ -90,7 +90,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 			h.WantRuns(id, c.runs)
 			b.wantEffects(t, id, 1)
 			h.cloud.wantState(keyOf(id), store.StateCompleted)
-			if e := last(id); e.Disposition != queue.Acked || e.Replayed != c.replayed {
+			if e := last(id); e.Disposition != queue.Acked || e.Skipped != c.replayed {
 				t.Errorf("%s: got %+v, want it acked, replayed %v", id, e, c.replayed)
 			}
 		}
@@ -106,7 +106,7 @@ func TestOPS01_RedriveOfWhatNobodyKnows(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		b := newBank()
 		b.silence("k", true)
-		h.Config.Recovery, h.Config.PendingTimeout = b.lookup(maxLatency), time.Hour
+		h.Config.Recovery, h.Config.UnknownTimeout = b.lookup(maxLatency), time.Hour
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			return chargeEnds(ctx, op, errPlain)
 		}
@@ -114,11 +114,11 @@ func TestOPS01_RedriveOfWhatNobodyKnows(t *testing.T) {
 		w := h.StartWorker()
 		defer w.Stop()
 		elapse(4 * time.Hour)
-		h.cloud.wantDead(deadletter.OutcomePending, `{"amount":1}`)
+		h.cloud.wantDead(deadletter.OutcomeUnknown, `{"amount":1}`)
 		before, told := b.lookupCount("k"), len(h.toldOf("k"))
 		h.cloud.redrive()
 		elapse(3 * time.Hour)
-		h.cloud.wantDead(deadletter.OutcomePending, `{"amount":1}`)
+		h.cloud.wantDead(deadletter.OutcomeUnknown, `{"amount":1}`)
 		es := h.toldOf("k")[told:]
 		if len(es) != 2 || es[0].Disposition != queue.Nacked || es[1].Disposition != queue.DeadLettered {
 			t.Errorf("got %+v, want it to wait once", es)

@@ -113,7 +113,7 @@ func TestFPR16_VolatileFields(t *testing.T) {
 				elapse(time.Second)
 				w.Stop()
 				h.WantRuns("k", 1)
-				if e := h.FirstEvent(id); e.Replayed != c.replayed {
+				if e := h.FirstEvent(id); e.Skipped != c.replayed {
 					t.Errorf("got %+v, want replayed %v", e, c.replayed)
 				}
 				if !c.replayed {
@@ -329,7 +329,7 @@ func TestKEY14_RepublishedIntent(t *testing.T) {
 			t.Fatal("the queue gave two messages one id")
 		}
 		h.WantRuns("k", 1)
-		if e := h.FirstEvent(second); !e.Replayed {
+		if e := h.FirstEvent(second); !e.Skipped {
 			t.Errorf("got %+v, want a duplicate", e)
 		}
 		if ids := h.IDsInRunOrder(); len(ids) != 1 {

@@ -66,7 +66,7 @@ func TestLIF12_ShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 					h.WantRuns(id, runs)
 					b.wantEffects(t, id, 1)
 					es := h.EventsFor(ids[i])
-					if last := es[len(es)-1]; last.Disposition != queue.Acked || last.Replayed != paid(i) {
+					if last := es[len(es)-1]; last.Disposition != queue.Acked || last.Skipped != paid(i) {
 						t.Errorf("%s: got %+v, want it acked, by replay if it was paid", id, last)
 					}
 				}

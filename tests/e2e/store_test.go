@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
@@ -70,7 +71,7 @@ func TestDDB04_ExpiredItemStillThere(t *testing.T) {
 		h.cloud.keyed("k", `{"amount":1}`)
 		h.RunWorkerFor(time.Second)
 		elapse(29*day + time.Minute) // the window, its margins and the rounding up
-		if rec, err := h.NewConsumer().Dedupe().Load(t.Context(), keyOf("k")); err != nil ||
+		if rec, err := engine.FromClient(h.NewConsumer().Dedupe()).Load(t.Context(), keyOf("k")); err != nil ||
 			rec.State != store.StateAbsent {
 			t.Errorf("the lookup says %s, %v, want not found", rec.State, err)
 		}

@@ -79,7 +79,7 @@ func (b *both) service(transport string, source queue.Source, h consumer.Handler
 			switch {
 			case e.Ran:
 				b.ran[e.Key.ID] = append(b.ran[e.Key.ID], transport)
-			case e.Replayed:
+			case e.Skipped:
 				b.replayed[e.Key.ID] = append(b.replayed[e.Key.ID], transport)
 			case e.Disposition == queue.DeadLettered:
 				b.deadLetters = append(b.deadLetters, e)

@@ -158,7 +158,7 @@ func TestSQS08_ExpiredHandleAtTheDelete(t *testing.T) {
 			es = es[1:]
 		}
 		if len(es) != 2 || !es[0].Ran || es[0].Disposition != queue.Acked || !errors.Is(es[0].Err, queue.ErrNotHeld) ||
-			!es[1].Replayed || es[1].Disposition != queue.Acked || es[1].Err != nil {
+			!es[1].Skipped || es[1].Disposition != queue.Acked || es[1].Err != nil {
 			t.Errorf("got %+v, want an ack that failed for an expired handle, then a replay", es)
 		}
 		c.wantEmpty()

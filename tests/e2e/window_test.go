@@ -153,7 +153,7 @@ func TestOPS07_ExpiryCountsFromTheCompletion(t *testing.T) {
 		elapse(time.Minute)
 		w.Stop()
 		h.WantRuns("k", 1)
-		if e := h.FirstEvent(copied); !e.Replayed {
+		if e := h.FirstEvent(copied); !e.Skipped {
 			t.Errorf("got %+v of the copy, want it replayed", e)
 		}
 	})

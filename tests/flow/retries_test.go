@@ -100,8 +100,8 @@ func (b *failingBank) search(_ context.Context, q reconcile.Query) (id string, f
 	if b.h.now() < b.end {
 		return "", false, workertest.ErrUnclassified
 	}
-	b.h.locked(func() { found = b.payments[q.Key] > 0 })
-	return q.Key, found, nil
+	b.h.locked(func() { found = b.payments[q.DownstreamKey] > 0 })
+	return q.DownstreamKey, found, nil
 }
 
 // sendRefunds spreads the refunds evenly over the outage.

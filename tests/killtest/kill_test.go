@@ -17,6 +17,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/store"
@@ -213,7 +214,7 @@ func (h *harness) sent(ctx context.Context, t *testing.T) (all, different int) {
 // wantResult checks that the stored result names an effect of the last step.
 func (h *harness) wantResult(ctx context.Context, t *testing.T, rec store.Record, ids []string) {
 	t.Helper()
-	res, err := h.dedupe.Result(ctx, rec)
+	res, err := engine.FromClient(h.dedupe).ReplayResult(ctx, rec)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -106,7 +106,7 @@ func (dc *decisionCache) violations(rec store.Record, o eventWithCaller, d rules
 	add(owns && counts && d.Outcome == outcome.Lost &&
 		(v == complete || v == markUnknown && isUnresolvedOrRetryable(rec.State)), OwnerReportCounts)
 	// A worker acks a duplicate (Replay), and acks after a completion that was not rejected as Lost.
-	add(d.Outcome == outcome.Replay && rec.State != store.StateCompleted, AckedIsTerminal)
+	add(d.Outcome == outcome.Skipped && rec.State != store.StateCompleted, AckedIsTerminal)
 	add(v == complete && d.Outcome != outcome.Lost && d.Next.State != store.StateCompleted, AckedIsTerminal)
 	// No ordinary retry follows if the attempts are used up or the outcome is unknown. So the same write must flag the
 	// record for reconcilers and operators.

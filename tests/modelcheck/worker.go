@@ -237,7 +237,7 @@ func (m *model) storeCallOutcome(s *worldState, v eventKind) outcome.Outcome {
 	case state == store.StateInProgress:
 		return outcome.Claimed
 	case state == store.StateUnknown:
-		return outcome.Pending
+		return outcome.Unknown
 	case m.recordOf(s).followsCrash:
 		return outcome.NotAllowed
 	}
@@ -284,7 +284,7 @@ func (m *model) handleStoreResponse(s *worldState, i int, a ruleDecision, c cloc
 		}
 	case w.pendingEvent == claim && a.outcome == outcome.Claimed:
 		m.startHandler(s, i)
-	case w.pendingEvent == claim && a.outcome == outcome.Pending && w.isOwner:
+	case w.pendingEvent == claim && a.outcome == outcome.Unknown && w.isOwner:
 		// Its claim had won, but was taken for a crash and marked unknown before the worker learned that. The worker
 		// reports that its handler never ran.
 		w.setNextStoreCall(neverStarted)

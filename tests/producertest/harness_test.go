@@ -110,7 +110,7 @@ func producesOnce(t *testing.T, db database) {
 	stopped := dedupe.Key{Operation: key.Operation, ID: "stopped"}
 	large := dedupe.OutboxMessage{To: payout.To, Operation: "payout", Key: stopped.ID, Body: make([]byte, 90<<10)}
 	dedupetest.TerminateAsOperator(t, client, stopped)
-	wantErr(t, db.produce(client, stopped, large, true), dedupe.ErrFailed)
+	wantErr(t, db.produce(client, stopped, large, true), dedupe.ErrTerminated)
 	db.want(t, b, 1, 1)
 	_, err = dedupetest.EngineOf(client).ApplyEvent(t.Context(), dedupetest.LoadRecord(t.Context(), client, stopped),
 		rules.OperatorOverride{Action: rules.ActionAllowRetry, Operator: "ann", NewOwner: "operator"})

@@ -147,7 +147,7 @@ func TestEveryCrashInAStepRollsTheTransactionBack(t *testing.T) {
 				cfg.Dedupe.Transactional = false
 				cfg.Recovery = reconcile.Lookup(time.Minute, reconcile.Step("pay",
 					func(_ context.Context, q reconcile.Query) (string, bool, error) {
-						return "paid", slices.Contains(paid, q.Key), nil
+						return "paid", slices.Contains(paid, q.DownstreamKey), nil
 					}))
 				if ids := b.entriesAfter(t, w, cfg); len(ids) != 1 || len(paid) != 1 {
 					t.Errorf("got %d entries and %d payments, want one of each", len(ids), len(paid))

@@ -240,7 +240,7 @@ func TestPendingSkipIsForGroupsOnly(t *testing.T) {
 		if e := h.FirstEvent("m-bad-alone"); e.Disposition != queue.Nacked {
 			t.Errorf("got %+v, want what has no group to wait", e)
 		}
-		d := h.WantDeadLetter("m-bad-head", deadletter.OutcomePending)
+		d := h.WantDeadLetter("m-bad-head", deadletter.OutcomeUnknown)
 		if !strings.Contains(d.Detail, "ask the provider") || d.Identity == "" || d.Attempts != 1 {
 			t.Errorf("dead letter %+v, want what to do, the key and the attempts", d.Settlement)
 		}

@@ -204,7 +204,7 @@ func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 			t.Errorf("record %s at attempt %d, want it completed in the first", rec.State, rec.Retry.Attempt)
 		}
 		es := r.EventsFor("m-k")
-		if len(es) != 2 || !errors.Is(es[0].Err, errBroken) || !es[1].Replayed {
+		if len(es) != 2 || !errors.Is(es[0].Err, errBroken) || !es[1].Skipped {
 			t.Errorf("got %+v, want a failed ack, then a replay", es)
 		}
 		r.WantQueueEmpty()

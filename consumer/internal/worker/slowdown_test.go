@@ -51,7 +51,7 @@ func TestShortFaultLeavesFewOutcomesUnknown(t *testing.T) {
 			t.Errorf("got %d unknown outcomes, want at most 40", len(r.IDsInRunOrder()))
 		}
 		synctest.Wait()
-		if h := w.Health(); h.Parked == 0 {
+		if h := w.Health(); h.Waiting == 0 {
 			t.Errorf("got %+v, want the waiting messages parked", h)
 		}
 		if elapse(time.Minute); len(r.IDsInRunOrder()) != 200 {

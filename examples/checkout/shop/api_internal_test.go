@@ -93,7 +93,7 @@ func TestStatusSaysFailedOnlyIfNothingWasCharged(t *testing.T) {
 
 func terminate(t *testing.T, client *dedupe.Client, key dedupe.Key) {
 	t.Helper()
-	rec, err := client.Load(t.Context(), key)
+	rec, err := (&admin.Client{Dedupe: client}).Load(t.Context(), key)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -132,15 +132,15 @@ func (s *Service) requireUnpaid(ctx context.Context, p Payout) error {
 	if s.MaxLatency <= 0 { // It would turn off the wait below.
 		return errors.New("set Service.MaxLatency to the worker's value")
 	}
-	rec, err := s.Dedupe.Load(ctx, p.Key())
+	order, err := dedupe.StatusOf[string](ctx, s.Dedupe, p.Key())
 	if err != nil {
-		return fmt.Errorf("read the order's record: %w", err)
+		return fmt.Errorf("read the order's status: %w", err)
 	}
-	if phase := dedupe.PhaseOf(rec); phase != dedupe.PhaseNotSeen && !rec.Terminal() {
-		return fmt.Errorf("%w: its order is still %s", ErrConflict, phase)
+	if order.Phase != dedupe.PhaseNotSeen && order.EndedAt.IsZero() {
+		return fmt.Errorf("%w: its order is still %s", ErrConflict, order.Phase)
 	}
 	// Twice the latency leaves a margin, because EndedAt comes from another machine's clock.
-	if wait := time.Until(rec.EndedAt.Add(2 * s.MaxLatency)); wait > 0 {
+	if wait := time.Until(order.EndedAt.Add(2 * s.MaxLatency)); wait > 0 {
 		return fmt.Errorf("%w: the bank may not show its order yet, so retry in %s", ErrConflict, wait)
 	}
 	transfers, err := s.Bank.List(ctx, p.PayoutID)
@@ -157,12 +157,12 @@ func (s *Service) requireUnpaid(ctx context.Context, p Payout) error {
 
 // requirePhase returns [ErrConflict] unless the record of the current try is in the expected phase.
 func (s *Service) requirePhase(ctx context.Context, p Payout, expected dedupe.Phase) error {
-	rec, err := s.Dedupe.Load(ctx, p.Key())
+	order, err := dedupe.StatusOf[string](ctx, s.Dedupe, p.Key())
 	if err != nil {
-		return fmt.Errorf("read the order's record: %w", err)
+		return fmt.Errorf("read the order's status: %w", err)
 	}
-	if phase := dedupe.PhaseOf(rec); phase != expected {
-		return fmt.Errorf("%w: its order is %s, not %s", ErrConflict, phase, expected)
+	if order.Phase != expected {
+		return fmt.Errorf("%w: its order is %s, not %s", ErrConflict, order.Phase, expected)
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func (s *Service) Run(ctx context.Context, source queue.Source, records store.St
 // Worker configures the consumer that orders the transfers.
 func (s *Service) Worker(source queue.Source, records store.Store) consumer.Config {
 	find := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-		return s.Bank.Find(ctx, q.Key)
+		return s.Bank.Find(ctx, q.DownstreamKey)
 	}
 	return consumer.Config{
 		Operation: Operation,

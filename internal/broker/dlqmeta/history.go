@@ -28,11 +28,11 @@ type OperationHistory struct {
 	MayHaveEffect bool
 	// RedriveAdvice says what to do next. It is [RedriveAdvice] for the reason, unless a step has completed.
 	RedriveAdvice string
-	// Replayed means that the failure comes from the record. The handler did not run for this delivery.
-	Replayed bool
+	// Skipped means that the failure comes from the record. The handler did not run for this delivery.
+	Skipped bool
 }
 
-// HistoryOf returns the history in a record. The caller sets RedriveAdvice and Replayed.
+// HistoryOf returns the history in a record. The caller sets RedriveAdvice and Skipped.
 func HistoryOf(rec store.Record) OperationHistory {
 	h := OperationHistory{State: rec.State, FirstAttemptAt: rec.Retry.FirstAttemptAt}
 	h.MayHaveEffect = rec.State == store.StateInProgress || rec.InDoubt()
@@ -78,8 +78,8 @@ func (h OperationHistory) String() string {
 		InDoubt        string `json:"in_doubt,omitempty"`
 		CompletedSteps string `json:"finished,omitempty"`
 		RedriveAdvice  string `json:"redrive,omitempty"`
-		Replayed       bool   `json:"replayed,omitempty"`
-	}{Replayed: h.Replayed, InDoubt: h.StepInDoubt, CompletedSteps: h.CompletedSteps, RedriveAdvice: h.RedriveAdvice}
+		Skipped        bool   `json:"skipped,omitempty"`
+	}{Skipped: h.Skipped, InDoubt: h.StepInDoubt, CompletedSteps: h.CompletedSteps, RedriveAdvice: h.RedriveAdvice}
 	if h.State != store.StateAbsent {
 		out.State = h.State.String()
 	}

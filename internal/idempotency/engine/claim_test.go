@@ -53,7 +53,7 @@ func TestCallsPerClaim(t *testing.T) {
 		calls("claim of a retryable record", 0, 2)
 		dedupetest.RunHandler(t.Context(), a.Operation, returning(nil))
 		calls("completion", 0, 1)
-		wantOutcome(t, claim(t, client, bodyA), outcome.Replay)
+		wantOutcome(t, claim(t, client, bodyA), outcome.Skipped)
 		calls("duplicate", 0, 1)
 		time.Sleep(30 * 24 * time.Hour)
 		claim(t, client, bodyA)
@@ -180,7 +180,7 @@ func TestLoad(t *testing.T) {
 		client := newClient(t, ln, dedupe.AtLeastOnce(), dedupe.Config{Window: time.Hour})
 		want := func(state store.State) {
 			t.Helper()
-			rec, err := client.Load(t.Context(), key)
+			rec, err := engine.FromClient(client).Load(t.Context(), key)
 			if err != nil || rec.State != state || rec.Key != key {
 				t.Errorf("got %v %v %v, want %v", rec.State, rec.Key, err, state)
 			}
@@ -193,7 +193,7 @@ func TestLoad(t *testing.T) {
 		ln.Skew = time.Hour // by the store's clock, the window has not passed
 		want(store.StateCompleted)
 		ln.SetPersistentFault(loseRequest)
-		if _, err := client.Load(t.Context(), key); !errors.Is(err, errStore) {
+		if _, err := engine.FromClient(client).Load(t.Context(), key); !errors.Is(err, errStore) {
 			t.Errorf("got %v, want the store's error", err)
 		}
 	})

@@ -31,7 +31,7 @@ func TestValuesFollowTheLease(t *testing.T) {
 	usual := engine.Timeouts{
 		RenewInterval: 20 * s, LeaseSafetyMargin: 5 * s, OutcomeTimeout: 25 * s, StopTimeout: 5 * s,
 		MiddlewareTimeout: 10 * s,
-		PendingBackoff:    30 * s, MaxPendingBackoff: time.Hour, RelayInterval: 10 * s,
+		UnknownBackoff:    30 * s, MaxUnknownBackoff: time.Hour, RelayInterval: 10 * s,
 		AttentionPollInterval: time.Minute, LookupBackoff: 30 * s, MaxLookupBackoff: time.Hour,
 		LookupDrainTimeout: 20 * s, LookupWorkers: 4,
 	}
@@ -41,7 +41,7 @@ func TestValuesFollowTheLease(t *testing.T) {
 		time.Minute: usual, dedupe.Forever: longest,
 		s: {
 			RenewInterval: s / 3, LeaseSafetyMargin: s / 12, OutcomeTimeout: s, StopTimeout: s, MiddlewareTimeout: s,
-			PendingBackoff: 500 * ms, MaxPendingBackoff: s, RelayInterval: s / 6,
+			UnknownBackoff: 500 * ms, MaxUnknownBackoff: s, RelayInterval: s / 6,
 			AttentionPollInterval: s, LookupBackoff: 500 * ms, MaxLookupBackoff: time.Minute,
 			LookupDrainTimeout: 20 * s, LookupWorkers: 4,
 		},
@@ -163,7 +163,7 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		add(err)
 		ln.Skew = time.Hour
 		ln.SetPersistentFault(loseRequest)
-		_, err = client.Load(ctx, secret)
+		_, err = engine.FromClient(client).Load(ctx, secret)
 		add(err)
 
 		// A key in a log line of the application's.
@@ -200,7 +200,7 @@ func TestErrorCodes(t *testing.T) {
 	for want, err := range map[string]error{
 		"idempotency_key_missing":   dedupe.ErrMissingKey,
 		"idempotency_key_malformed": dedupe.ErrMalformedKey, "idempotency_key_reuse": dedupe.ErrKeyReuse,
-		"request_in_progress": dedupe.ErrInProgress, "outcome_pending": dedupe.ErrOutcomePending,
+		"request_in_progress": dedupe.ErrInProgress, "outcome_unknown": dedupe.ErrOutcomeUnknown,
 		"attempts_exhausted": dedupe.ErrExhausted,
 		"older_than_window":  dedupe.ErrOlderThanWindow,
 	} {

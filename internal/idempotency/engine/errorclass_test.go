@@ -163,7 +163,7 @@ func TestLIF02_ErrorAfterAnEffectKeepsTheRecord(t *testing.T) {
 		_, err := step(ctx, op, "charge", errors.New("lost the connection"))
 		return err
 	})
-	wantOutcome(t, claim(t, client, bodyA), outcome.Pending)
+	wantOutcome(t, claim(t, client, bodyA), outcome.Unknown)
 
 	client = newClient(t, newMapStore(), byMode["marked"], dedupe.Config{})
 	inHandler(t, client, func(ctx context.Context, op *dedupe.Operation) error {
@@ -189,7 +189,7 @@ func TestDoDeadLettersADeclineInDoubt(t *testing.T) {
 		client := dedupetest.NewClient(t, records, step.recovery, dedupe.Config{})
 		reply, err := dedupetest.Do(t.Context(), client, dedupetest.Key, []byte(dedupetest.Body),
 			func(context.Context, *dedupe.Operation) (string, error) { return "", step.err })
-		if reply.Action != step.want || errors.Is(err, dedupe.ErrOutcomePending) != (i > 0) {
+		if reply.Action != step.want || errors.Is(err, dedupe.ErrOutcomeUnknown) != (i > 0) {
 			t.Errorf("call %d: got Next %d and %v, want Next %d", i, reply.Action, err, step.want)
 		}
 	}

@@ -161,10 +161,10 @@ func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
 		dedupetest.RunHandler(t.Context(), a.Operation, returning(nil))
 		for _, name := range []string{"second", "panic", strings.Repeat("long", 40)} {
 			a, err = dedupetest.EngineOf(client).Claim(under(name), request(t, client, key, bodyA))
-			if err != nil || a.Outcome != outcome.Replay {
+			if err != nil || a.Outcome != outcome.Skipped {
 				t.Fatalf("trace %.10s: got %v, %v, want a replay", name, a.Outcome, err)
 			}
-			if last := seen[len(seen)-1]; last.Outcome != outcome.Replay || last.Trace != "first" {
+			if last := seen[len(seen)-1]; last.Outcome != outcome.Skipped || last.Trace != "first" {
 				t.Errorf("trace %.10s: observed %v with the trace %q, want the first run's",
 					name, last.Outcome, last.Trace)
 			}

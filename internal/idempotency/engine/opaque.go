@@ -43,9 +43,9 @@ func ResultStorageOf[F opaqueWrapper[ResultStorage]](storage F) ResultStorage {
 	return unwrapOpaque[ResultStorage](storage)
 }
 
-// LookupIfDueFuncOf returns the function behind a *reconcile.Reconciler.
-func LookupIfDueFuncOf[F opaqueWrapper[LookupIfDueFunc]](reconciler F) LookupIfDueFunc {
-	return unwrapOpaque[LookupIfDueFunc](reconciler)
+// HooksOf returns the hooks behind a *reconcile.Reconciler.
+func HooksOf[F opaqueWrapper[ReconcilerHooks]](reconciler F) ReconcilerHooks {
+	return unwrapOpaque[ReconcilerHooks](reconciler)
 }
 
 func unwrapOpaque[T any, F opaqueWrapper[T]](opaque F) (value T) {

@@ -221,7 +221,7 @@ func TestLIF01_KilledWorkerBlocksForALeaseOnly(t *testing.T) {
 		want     outcome.Outcome
 	}{
 		"rerun": {byMode["rerun"], outcome.Claimed}, "nothing started": {byMode["marked"], outcome.Claimed},
-		"no_rerun": {byMode["no_rerun"], outcome.Pending},
+		"no_rerun": {byMode["no_rerun"], outcome.Unknown},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := dedupe.Config{Lease: 30 * time.Second, Window: 72 * time.Hour}

@@ -34,13 +34,18 @@ type ProviderLookups interface {
 	LookupIfDue(ctx context.Context, eng *Engine, rec store.Record) (changed bool)
 }
 
-// A LookupIfDueFunc is [ProviderLookups.LookupIfDue] for a worker that also runs a reconciler. The lookup counts
-// against that reconciler's limits, appears in its events, and does not ask the provider to block a key twice. It
-// reports whether it tried a lookup.
+// ReconcilerHooks are what a worker needs of its own reconciler.
 //
-// Applications cannot call it. They could pass another service's record and search the wrong provider, whose "not
+// Applications cannot call them. They could pass another service's record and search the wrong provider, whose "not
 // found" would allow a second payment.
-type LookupIfDueFunc func(ctx context.Context, rec store.Record) (tried bool)
+type ReconcilerHooks struct {
+	// LookupIfDue is [ProviderLookups.LookupIfDue], but the lookup counts against the reconciler's limits, appears in
+	// its events, and does not ask the provider to block a key twice. It reports whether it tried a lookup.
+	LookupIfDue func(ctx context.Context, rec store.Record) (tried bool)
+	// NextLookupAt returns the earliest time for the next lookup of an unknown record: after the maximum latency, and
+	// after the previous lookup's reservation has ended. The time is on the engine's clock. It ignores MaxLookups.
+	NextLookupAt func(rec store.Record) time.Time
+}
 
 // StepKeyTTL returns how long the provider remembers the key of a step, or 0 if the step does not rely on its key.
 func (p RecoveryPolicy) StepKeyTTL(operation, step string) time.Duration {

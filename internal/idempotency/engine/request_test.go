@@ -41,7 +41,7 @@ func TestKEY08_OneEventForSeveralOperations(t *testing.T) {
 	a := claimKey(t, client, mail, bodyA)
 	dedupetest.RunHandler(t.Context(), a.Operation, returning(dedupe.Permanent(errors.New("no such address"))))
 	finish(t, client, charge, bodyA)
-	wantOutcome(t, claimKey(t, client, charge, bodyA), outcome.Replay)
+	wantOutcome(t, claimKey(t, client, charge, bodyA), outcome.Skipped)
 	wantOutcome(t, claimKey(t, client, mail, bodyA), outcome.Failed)
 }
 
@@ -50,7 +50,7 @@ func TestKEY14_RepublishedIntentIsADuplicate(t *testing.T) {
 	t.Parallel()
 	client := newClient(t, newMapStore(), dedupetest.RecoveryWithoutLookups(), dedupe.Config{})
 	finish(t, client, key, bodyA)
-	wantOutcome(t, claim(t, client, ` { "amount" : 1e2 } `), outcome.Replay)
+	wantOutcome(t, claim(t, client, ` { "amount" : 1e2 } `), outcome.Skipped)
 	keyless := key
 	keyless.ID = ""
 	if _, err := dedupetest.EngineOf(client).Claim(t.Context(), request(t, client, keyless, bodyA)); !errors.Is(err,
@@ -72,7 +72,7 @@ func TestFPR16_VolatileFieldsDoNotCount(t *testing.T) {
 		Fingerprint: fingerprint.Config{Volatile: []string{"/sent_at", "/items/*/updated", "/nothing"}},
 	})
 	finish(t, client, key, first)
-	wantOutcome(t, claim(t, client, again), outcome.Replay)
+	wantOutcome(t, claim(t, client, again), outcome.Skipped)
 	wantOutcome(t, claim(t, client, changed), outcome.KeyReuse)
 }
 
@@ -82,7 +82,7 @@ func TestFPR17_OnlyThePayloadCounts(t *testing.T) {
 		Fingerprint: fingerprint.Config{Select: "/payload"},
 	})
 	finish(t, client, key, `{"id":1,"payload":{"amount":1}}`)
-	wantOutcome(t, claim(t, client, `{"id":2,"payload":{"amount":1}}`), outcome.Replay)
+	wantOutcome(t, claim(t, client, `{"id":2,"payload":{"amount":1}}`), outcome.Skipped)
 	wantOutcome(t, claim(t, client, `{"id":2,"payload":{"amount":2}}`), outcome.KeyReuse)
 	if _, err := dedupetest.EngineOf(client).NewClaimRequest(key, []byte(`{"id":3}`)); !errors.Is(err,
 		fingerprint.ErrMalformed) {
@@ -99,12 +99,12 @@ func TestFPR19_CorrectedRequestHasAWayIn(t *testing.T) {
 	})
 	wantOutcome(t, claim(t, client, bodyB), outcome.KeyReuse)
 	dedupetest.TerminateAsOperator(t, client, key)
-	wantOutcome(t, claim(t, client, bodyA), outcome.Failed)
+	wantOutcome(t, claim(t, client, bodyA), outcome.Terminated)
 	wantOutcome(t, claim(t, client, bodyB), outcome.KeyReuse)
 	fresh := key
 	fresh.ID = "refund-4711-corrected"
 	finish(t, client, fresh, bodyB)
-	wantOutcome(t, claimKey(t, client, fresh, bodyB), outcome.Replay)
+	wantOutcome(t, claimKey(t, client, fresh, bodyB), outcome.Skipped)
 }
 
 // A change of the rules makes no false key reuse, and the stored digest stays: downstream keys contain it.

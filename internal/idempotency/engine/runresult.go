@@ -52,28 +52,51 @@ func isPanic(err error) bool {
 // Failure returns why the run did not complete the operation, or nil.
 func (r *RunResult) Failure(key store.Key) error {
 	wrap := func(err error) error { return &Error{Op: "run", Key: key, Err: err} }
+	handlerErr := r.HandlerErr
+	if errors.Is(handlerErr, outcome.ErrFailed) {
+		handlerErr = nestedFailure{handlerErr}
+	}
 	switch {
-	case r.Err != nil && r.HandlerErr == nil:
+	case r.Err != nil && handlerErr == nil:
 		// The effect happened, but was not recorded. A retry with the same key will find out more.
-		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomePending, r.Err))
+		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomeUnknown, r.Err))
 	case r.Err != nil:
-		return wrap(fmt.Errorf("%w: %w", r.Err, r.HandlerErr))
-	case r.HandlerErr == nil:
+		return wrap(fmt.Errorf("%w: %w", r.Err, handlerErr))
+	case handlerErr == nil:
 		return nil
 	case r.State == store.StateFailed, r.State == store.StateTerminated:
-		return wrap(fmt.Errorf("%w: %w", ErrorOfFailedRecord(r.Record), r.HandlerErr))
+		return wrap(fmt.Errorf("%w: %w", FinalErrorOf(r.Record), handlerErr))
 	case r.State == store.StateUnknown:
-		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomePending, r.HandlerErr))
+		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomeUnknown, handlerErr))
 	case r.Outcome == outcome.Exhausted:
-		return wrap(fmt.Errorf("%w: %w", outcome.ErrExhausted, r.HandlerErr))
+		return wrap(fmt.Errorf("%w: %w", outcome.ErrExhausted, handlerErr))
 	}
-	return wrap(r.HandlerErr)
+	return wrap(handlerErr)
 }
 
-// ErrorOfFailedRecord returns the error that a caller gets from a failed or terminated record. Both are final, but only
-// "failed" promises that nothing took effect.
-func ErrorOfFailedRecord(rec store.Record) *outcome.FailedError {
-	return &outcome.FailedError{Reason: rec.Reason, MayHaveEffect: rec.State == store.StateTerminated}
+// A nestedFailure is a handler's error that holds the failure of another operation, as from a nested dedupe.Do.
+// It matches all that the error matches, except that failure. Otherwise the caller would conclude that nothing has
+// happened in the outer operation, which may have paid.
+type nestedFailure struct{ err error }
+
+func (e nestedFailure) Error() string { return e.err.Error() }
+
+func (e nestedFailure) Is(target error) bool {
+	return !errors.Is(target, outcome.ErrFailed) && errors.Is(e.err, target)
+}
+
+func (e nestedFailure) As(target any) bool {
+	_, wantsFailure := target.(**outcome.FailedError)
+	return !wantsFailure && errors.As(e.err, target)
+}
+
+// FinalErrorOf returns the error that a caller gets from a failed or terminated record.
+func FinalErrorOf(rec store.Record) error {
+	if rec.State == store.StateFailed {
+		return &outcome.FailedError{Reason: rec.Reason}
+	}
+	return fmt.Errorf("%w: it may have had an effect, so never repeat it with a new key: %s",
+		outcome.ErrTerminated, rec.Reason)
 }
 
 // A MessageOutcome says what the record means for the message that asked for the operation.
@@ -106,13 +129,13 @@ func (o MessageOutcome) ShouldDeadLetter() bool { return o >= MessageFailed }
 // MessageOutcome is for a claim without an operation to run.
 func (c *ClaimResult) MessageOutcome() MessageOutcome {
 	switch c.Outcome { //nolint:exhaustive // A rejected claim is retried, which is always safe.
-	case outcome.Replay:
+	case outcome.Skipped:
 		return MessageCompleted
 	case outcome.InProgress:
 		return MessageInProgress
-	case outcome.Pending:
+	case outcome.Unknown:
 		return messageOutcomeForUnknown(&c.Record)
-	case outcome.Failed:
+	case outcome.Failed, outcome.Terminated:
 		return MessageFailed
 	case outcome.Exhausted:
 		return MessageExhausted

@@ -353,7 +353,8 @@ func (op *Operation) writeStepStart(ctx context.Context, ev rules.StartStep) err
 		// A lease counts from the first try. If it ended during the effect, the outcome would be unknown.
 		err = op.extendLease(ctx, rules.RenewLease{Owner: op.owner}, again)
 	}
-	if err != nil && failed && errors.Is(op.lease.expiryCause(), outcome.ErrLeaseExpired) && op.lease.remaining() == 0 {
+	if err != nil && failed && errors.Is(op.lease.expiryCause(), outcome.ErrLeaseExpired) &&
+		op.lease.remaining() == 0 {
 		return &stepWriteError{err}
 	}
 	return err

@@ -204,7 +204,7 @@ func (op *Operation) rejectFurtherHandlerCalls(returned error) error {
 		return returned
 	}
 	op.res = store.Result{}
-	if _, panicked := returned.(*outcome.PanicError); panicked { //nolint:errorlint // Only this run's own panic counts.
+	if _, panicked := returned.(*outcome.PanicError); panicked { //nolint:errorlint // Only this run's panic counts.
 		// Keep a step's dedupe.Unknown too. The panic alone is a plain error, which some recoveries would retry.
 		if v, _ := classifyError(stop); v == classUnknown {
 			return errors.Join(returned, stop)

@@ -175,7 +175,7 @@ func TestTxCommitsOnce(t *testing.T) {
 				if b.balance("cash") != 1 || b.balance("fees") != 1 {
 					t.Errorf("booked %d and %d times, want once each", b.balance("cash"), b.balance("fees"))
 				}
-				if again := claim(t, client, bodyA); again.Outcome != outcome.Replay {
+				if again := claim(t, client, bodyA); again.Outcome != outcome.Skipped {
 					t.Errorf("a duplicate gets %v, want a replay", again.Outcome)
 				}
 			})

@@ -184,8 +184,8 @@ func TestRedirectRules(t *testing.T) {
 			{rules.ReleaseClaim{Owner: "ann/old", Cause: cause}, outcome.Applied, "ann"},
 			{claim("ann", "/new"), outcome.Claimed, "ann/new"},
 			{rules.Complete{Owner: "ann/new"}, outcome.Applied, "ann/new"},
-			{claim("ann", "/old"), outcome.Replay, "ann/new"},
-			{claim("ann", "/new"), outcome.Replay, "ann/new"},
+			{claim("ann", "/old"), outcome.Skipped, "ann/new"},
+			{claim("ann", "/new"), outcome.Skipped, "ann/new"},
 			{claim("ann", "/other"), outcome.KeyReuse, "ann/new"},
 		} {
 			d := limits.Apply(&rec, step.event, noon)

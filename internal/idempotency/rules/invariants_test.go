@@ -238,11 +238,13 @@ func naiveClaim(limits rules.Rules, rec store.Record, c rules.Claim, now time.Ti
 	case !fits:
 		return outcome.KeyReuse, rec.State
 	case rec.State == store.StateCompleted:
-		return outcome.Replay, rec.State
-	case rec.State == store.StateFailed, rec.State == store.StateTerminated:
+		return outcome.Skipped, rec.State
+	case rec.State == store.StateFailed:
 		return outcome.Failed, rec.State
+	case rec.State == store.StateTerminated:
+		return outcome.Terminated, rec.State
 	case rec.State == store.StateUnknown:
-		return outcome.Pending, rec.State
+		return outcome.Unknown, rec.State
 	case rec.State == store.StateRetryable && c.MessageID != "" && c.MessageID == rec.Retry.ExhaustedMessageID:
 		return outcome.Exhausted, rec.State
 	case rec.State == store.StateRetryable:
@@ -252,7 +254,7 @@ func naiveClaim(limits rules.Rules, rec store.Record, c rules.Claim, now time.Ti
 	case !late(rec.Lease.LockedUntil, limits.MaxClockSkew):
 		return outcome.InProgress, store.StateInProgress
 	case rec.Recovery.Mode == store.NoRerun, rec.Recovery.Mode == store.RerunUnlessStarted && started:
-		return outcome.Pending, store.StateUnknown
+		return outcome.Unknown, store.StateUnknown
 	}
 	return naiveRerun(limits, rec, c, rec.MayHaveUnrecordedEffect() || hidden, tooLate)
 }
@@ -274,7 +276,7 @@ func naiveRerun(
 	case !c.RunDeadline.IsZero() && rec.CreatedAt.After(c.RunDeadline) && (untouched || rec.Imported):
 		return outcome.NotAllowed, rec.State
 	case doubt && tooLate, onlyTheKey && !sameKey:
-		return outcome.Pending, store.StateUnknown
+		return outcome.Unknown, store.StateUnknown
 	case limited && rec.Retry.Attempt >= limits.MaxAttempts,
 		started && mayLackSteps && rec.Retry.Attempt+1 == limits.MaxAttempts:
 		return outcome.Exhausted, store.StateRetryable

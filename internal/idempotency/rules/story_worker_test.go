@@ -167,7 +167,7 @@ func (w *worker) handleClaim(ctx context.Context, run *handlerRun, a engine.Clai
 		say("%s: %s, %s", s.Event, s.Outcome, s.State)
 	case outcome.InProgress:
 		say("in_progress, come back after %s", short(a.RetryAfter))
-	case outcome.Replay:
+	case outcome.Skipped:
 		say("replay of result %s", resultOf(a.Record))
 	default:
 		say("%s", a.Outcome)

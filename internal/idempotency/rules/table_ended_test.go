@@ -6,7 +6,7 @@ func endedCells() []row {
 		{
 			name: "completed",
 			cells: []cell{
-				{"claim; claim own; claim older", "replay"},
+				{"claim; claim own; claim older", "skipped"},
 				{"claim other", "key_reuse"},
 				{
 					"renewals; renew stranger; start_step stranger; fail stranger; release stranger; " +
@@ -68,6 +68,7 @@ func endedCells() []row {
 		{
 			name: "terminated", like: "failed",
 			cells: []cell{
+				{"claim; claim own; claim older", "terminated"},
 				{"operator terminated", "not_allowed"},
 				{"withdrawn, revision expected", "applied → terminated"},
 			},
@@ -106,7 +107,7 @@ func importedCells() []row {
 		{
 			name: "completed by an import", like: "completed",
 			cells: []cell{
-				{"claim other", "replay"},
+				{"claim other", "skipped"},
 				{"complete", "lost [effect_by_lost_owner]"},
 				{"mark_sent", "lost"},
 				{"operator terminated", "applied → terminated: reason looked, expires +168h0m5s"},
@@ -115,7 +116,7 @@ func importedCells() []row {
 		{
 			name: "terminated by an import", like: "completed by an import",
 			cells: []cell{
-				{"claim; claim other; claim own; claim older", "failed"},
+				{"claim; claim other; claim own; claim older", "terminated"},
 				{"withdrawn, revision expected", "applied → terminated"},
 				{"operator terminated", "not_allowed"},
 				{"operator completed", "applied → completed: result 201, no reason, expires +168h0m5s"},

@@ -83,7 +83,7 @@ func interruptedCells() []row {
 			cells: []cell{
 				{
 					"claim; claim older",
-					"pending → unknown: reason lease expired without an outcome, attention unknown, " +
+					"unknown → unknown: reason lease expired without an outcome, attention unknown, " +
 						"listed now [lease_expired]",
 				},
 				{"start_step", "not_allowed"},

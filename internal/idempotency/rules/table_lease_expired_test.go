@@ -113,7 +113,7 @@ func leaseExpiredCells() []row {
 			cells: []cell{
 				{
 					"claim; claim older",
-					"pending → unknown: reason the provider may have forgotten an earlier attempt, code key_expired, " +
+					"unknown → unknown: reason the provider may have forgotten an earlier attempt, code key_expired, " +
 						"doubtful, attention unknown, listed now [lease_expired]",
 				},
 			},

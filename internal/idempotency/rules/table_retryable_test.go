@@ -78,7 +78,7 @@ func retryableCells() []row {
 			cells: []cell{
 				{
 					"claim; claim own; claim older",
-					"pending → unknown: reason the provider may have forgotten an earlier attempt, code key_expired, " +
+					"unknown → unknown: reason the provider may have forgotten an earlier attempt, code key_expired, " +
 						"attention unknown, listed now, expires never",
 				},
 				{

@@ -92,7 +92,7 @@ func importCases() []stepCase {
 			"applied → completed",
 		},
 		{"A second import changes nothing", imported, imports, hasRecord},
-		{"Any request is a duplicate", imported, anyRequest, "replay"},
+		{"Any request is a duplicate", imported, anyRequest, "skipped"},
 		{
 			"An operator cannot let it run at once", imported, byOverride(rules.ActionAllowRetry),
 			"not allowed: it was imported as completed",
@@ -103,12 +103,12 @@ func importCases() []stepCase {
 		},
 		{"A key can be imported as terminated", store.Record{Key: key}, asTerminated, "applied → terminated"},
 		{"That replaces no record either", retryable(), asTerminated, hasRecord},
-		{"No request runs then", declined, anyRequest, "failed"},
+		{"No request runs then", declined, anyRequest, "terminated"},
 		{
 			"A retry skips the keys that a lost record may have used", declined, byOverride(rules.ActionAllowRetry),
 			"applied → retryable: key epoch 5, may expire",
 		},
 		{"An operator can complete it", declined, operatorResolve(store.StateCompleted), "applied → completed"},
-		{"Any request is then a duplicate", overruled, anyRequest, "replay"},
+		{"Any request is then a duplicate", overruled, anyRequest, "skipped"},
 	}
 }

@@ -6,7 +6,7 @@ func unknownCells() []row {
 		{
 			name: "unknown, started",
 			cells: []cell{
-				{"claim; claim own; claim older", "pending"},
+				{"claim; claim own; claim older", "unknown"},
 				{"claim other", "key_reuse"},
 				{"renewals; former owners; withdrawn, absence expected; withdrawn, other revision", "lost"},
 				{

@@ -13,6 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -163,7 +164,7 @@ func IncompressibleText(n int) string {
 // ReplayedResult returns the result that a duplicate gets.
 func ReplayedResult(t *testing.T, client *dedupe.Client, rec store.Record) dedupe.Result {
 	t.Helper()
-	res, err := client.Result(t.Context(), rec)
+	res, err := engine.FromClient(client).ReplayResult(t.Context(), rec)
 	if err != nil {
 		t.Fatalf("result: %v", err)
 	}

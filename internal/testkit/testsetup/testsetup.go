@@ -126,7 +126,7 @@ func ShortenLease(l dedupe.Config) dedupe.Config {
 	l.MaxClockSkew = 2 * time.Second
 	return dedupetest.WithEngineTimeouts(l, engine.Timeouts{
 		LeaseSafetyMargin: 500 * time.Millisecond, OutcomeTimeout: 25 * time.Second, StopTimeout: 5 * time.Second,
-		PendingBackoff: 500 * time.Millisecond, MaxPendingBackoff: time.Second,
+		UnknownBackoff: 500 * time.Millisecond, MaxUnknownBackoff: time.Second,
 		AttentionPollInterval: time.Second, LookupBackoff: time.Second, MaxLookupBackoff: 5 * time.Second,
 	})
 }

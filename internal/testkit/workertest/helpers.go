@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -23,7 +24,7 @@ func FilterByPrefix(all []string, prefix string) []string {
 // LoadRecord is the record as an operator looks at it before deciding.
 func LoadRecord(t *testing.T, client *dedupe.Client, key dedupe.Key) store.Record {
 	t.Helper()
-	rec, err := client.Load(t.Context(), key)
+	rec, err := engine.FromClient(client).Load(t.Context(), key)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -57,7 +57,7 @@ func (w refunder) refund(ctx context.Context, key string, r Refund) (string, err
 }
 
 func (w refunder) find(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-	entries, err := w.bank.Search(ctx, q.Key)
+	entries, err := w.bank.Search(ctx, q.DownstreamKey)
 	if err != nil {
 		return "", false, err
 	}

@@ -101,7 +101,7 @@ func (p *payoutHandlers) recovery() dedupe.Recovery {
 
 func lookupFunc(find func(ctx context.Context, key string) ([]fakebank.Receipt, error)) reconcile.LookupFunc {
 	return func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-		paid, err := find(ctx, q.Key)
+		paid, err := find(ctx, q.DownstreamKey)
 		if err != nil || len(paid) == 0 {
 			return "", false, err
 		}

@@ -235,7 +235,7 @@ func (m mutant) PlanBulk(
 	ctx context.Context, l triage.BulkKeyList, d triage.Decision, p triage.RateAndProgressOptions,
 ) (triage.BulkDecision, error) {
 	if m.beforePlan != nil {
-		rec, err := m.Dedupe.Load(ctx, l.Keys[0])
+		rec, err := engine.FromClient(m.Dedupe).Load(ctx, l.Keys[0])
 		if err != nil {
 			return triage.BulkDecision{}, err
 		}

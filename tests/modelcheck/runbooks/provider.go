@@ -118,10 +118,10 @@ func (m *model) cacheProviderResponse(r cachedProviderResponse) (string, error) 
 // request cannot pay after a "not found".
 func (m *model) lookup(_ context.Context, q reconcile.Query) (id string, found bool, err error) {
 	if m.scenario.Recovery == Void {
-		m.provider.cacheResponse(cachedProviderResponse{key: q.Key})
+		m.provider.cacheResponse(cachedProviderResponse{key: q.DownstreamKey})
 	}
 	for _, paid := range m.provider.payments {
-		if paid.key == q.Key && !paid.reversed {
+		if paid.key == q.DownstreamKey && !paid.reversed {
 			return paid.id, true, nil
 		}
 	}

@@ -28,7 +28,7 @@ const (
 // resolveIfStuck does what an operator would do in the console. It searches the statement for the order's references,
 // and records whether the bank has the order.
 func (sim *simulation) resolveIfStuck(ctx context.Context, o pay.Order) error {
-	rec, err := sim.app.Dedupe.Load(ctx, o.Key())
+	rec, err := (&admin.Client{Dedupe: sim.app.Dedupe}).Load(ctx, o.Key())
 	if err != nil || !needsOperator(rec) {
 		return err
 	}

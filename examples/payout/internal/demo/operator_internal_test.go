@@ -102,7 +102,7 @@ func TestTransferOfAnotherOrderIsRejected(t *testing.T) {
 		h.bank.scenarios[payoutID] = scenario{id: payoutID, fault: lostResponse, search: searchIsDown}
 		must(t, h.payAgain(1))
 		h.work()
-		rec, err := h.app.Dedupe.Load(t.Context(), pay.Order{PayoutID: payoutID, Try: 2}.Key())
+		rec, err := (&admin.Client{Dedupe: h.app.Dedupe}).Load(t.Context(), pay.Order{PayoutID: payoutID, Try: 2}.Key())
 		must(t, err)
 		must(t, h.decide(t.Context(), rec, admin.Decision{Action: admin.ActionCompleteStep, ProviderID: "tr_1"}))
 		wantErrorText(t, h.app.Poll(t.Context()), "belongs to another order")

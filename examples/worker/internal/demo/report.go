@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/examples/worker/internal/bank"
+	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -57,7 +58,7 @@ func (t *progressTracker) onDelivery(e consumer.Event) {
 	if e.Ran {
 		t.counts.runs++
 	}
-	if e.Replayed && e.Outcome == outcome.Replay {
+	if e.Skipped && e.Outcome == outcome.Skipped {
 		t.counts.replayed++
 	}
 	if e.Outcome == outcome.KeyReuse {
@@ -184,7 +185,7 @@ func summarize(
 	ids := map[string]bool{}
 	for _, key := range keys {
 		ids[key.StoreID()] = true
-		rec, err := client.Load(ctx, key)
+		rec, err := (&admin.Client{Dedupe: client}).Load(ctx, key)
 		if err != nil {
 			return s, err
 		}

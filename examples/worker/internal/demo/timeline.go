@@ -75,9 +75,9 @@ func (r *refundTimeline) onDelivery(e consumer.Event) {
 	case e.Key != r.key:
 	case e.Disposition == queue.DeadLettered:
 		r.print("worker", "dead-letters the message: "+explainDeadLetter(e.Reason))
-	case e.Outcome == outcome.InProgress || e.Outcome == outcome.Pending:
+	case e.Outcome == outcome.InProgress || e.Outcome == outcome.Unknown:
 		r.reportWait.Do(func() { r.print("worker", "gets a duplicate, and makes it wait") })
-	case e.Disposition == queue.Acked && e.Replayed:
+	case e.Disposition == queue.Acked && e.Skipped:
 		r.print("worker", "gets the message again, and skips it: already paid")
 	}
 }

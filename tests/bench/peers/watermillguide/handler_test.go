@@ -38,7 +38,7 @@ func (b *slowBank) refund(payload []byte) func(context.Context, *dedupe.Operatio
 }
 
 func (b *slowBank) find(_ context.Context, q reconcile.Query) (id string, found bool, err error) {
-	return "re_1", b.paid[q.Key] > 0, nil
+	return "re_1", b.paid[q.DownstreamKey] > 0, nil
 }
 
 // deadLetters keeps the reason of each message that is published to it.
