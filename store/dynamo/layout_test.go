@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
@@ -323,20 +324,55 @@ func TestPlanChangesNothingAndItsTTLSparesForeignItems(t *testing.T) {
 	}
 }
 
-// A table that was restored from a backup has its records, but no TTL.
-func TestPlanGivesARestoredTableItsTTLBack(t *testing.T) {
+// Another program may begin to use the table later.
+func TestPlanNeverPutsTTLOnAnAttributeThatOthersMayUse(t *testing.T) {
 	t.Parallel()
-	server := awstest.New()
-	e := env{client: clientOf(server), table: "restored"}
+	e := env{client: clientOf(awstest.New()), table: "empty"}
 	table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly}.make(t, e.client, e.table)
-	e.putItem(t, mustEncode(t, samples()["completed"]))
-	e.putItem(t, dynamo.Item{"id": text("~region"), "active_region": text("eu-central-1")})
 	plan, err := dynamo.PlanSetup(t.Context(), e.client, e.table)
-	if err == nil {
-		_, err = plan.Apply(t.Context())
+	if err != nil || !slices.Contains(plan.Changes, "TTL on claimonce_ttl") {
+		t.Errorf("got %+v, %v, want TTL on claimonce_ttl", plan, err)
 	}
-	if deleted := server.DeleteExpired(noon.AddDate(1, 0, 0)); err != nil || deleted != 1 {
-		t.Errorf("TTL deleted %d records (%v), want 1", deleted, err)
+}
+
+func TestOtherIndexIsRejectedOnlyIfRecordsWouldJoinItOrBreakIt(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		hashKey   string
+		createdAt types.ScalarAttributeType
+		usable    bool
+	}{
+		{"customer_id", types.ScalarAttributeTypeN, true},
+		{"customer_id", types.ScalarAttributeTypeS, false}, // DynamoDB would reject each record.
+		{"tenant", types.ScalarAttributeTypeN, false},
+		{"id", types.ScalarAttributeTypeN, false},
+	} {
+		e := env{client: clientOf(awstest.New()), table: "app"}
+		table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly}.make(t, e.client, e.table)
+		index := types.CreateGlobalSecondaryIndexAction{
+			IndexName:  aws.String("newest"),
+			Projection: &types.Projection{ProjectionType: types.ProjectionTypeKeysOnly},
+			KeySchema: []types.KeySchemaElement{
+				{AttributeName: &c.hashKey, KeyType: types.KeyTypeHash},
+				{AttributeName: aws.String("created_at"), KeyType: types.KeyTypeRange},
+			},
+		}
+		_, err := e.client.UpdateTable(t.Context(), &dynamodb.UpdateTableInput{
+			TableName: &e.table, GlobalSecondaryIndexUpdates: []types.GlobalSecondaryIndexUpdate{{Create: &index}},
+			AttributeDefinitions: []types.AttributeDefinition{
+				{AttributeName: &c.hashKey, AttributeType: types.ScalarAttributeTypeS},
+				{AttributeName: aws.String("created_at"), AttributeType: c.createdAt},
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, _ := newStore(t, e.client, e.table, dynamo.Config{})
+		rec := samples()["completed"]
+		_, err = s.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(noon), rec)
+		if c.usable && err != nil || !c.usable && !errors.Is(err, store.ErrMisconfigured) {
+			t.Errorf("%+v: got %v", c, err)
+		}
 	}
 }
 

@@ -8,8 +8,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// sharedTTLAttribute is the TTL attribute for a table that has other programs' items. None of them has this name.
-const sharedTTLAttribute = "claimonce_ttl"
+// addedTTLAttribute is the TTL attribute for a table that we have not created. Another program's items, even future
+// ones, may have an expires_at, but none has this name.
+const addedTTLAttribute = "claimonce_ttl"
 
 // A SetupPlan says what a table lacks, so that an operator can agree before the table is changed.
 type SetupPlan struct {
@@ -24,8 +25,7 @@ type SetupPlan struct {
 }
 
 // PlanSetup previews the setup of a table, and changes nothing. Unlike [Setup], the plan also switches TTL on for an
-// existing table. It uses the attribute expires_at only if the table's only key is "id", and its first megabyte holds
-// only records. Otherwise it uses claimonce_ttl, because another program's items may have an expires_at.
+// existing table. It uses the attribute claimonce_ttl, so that no other program's item expires.
 func PlanSetup(ctx context.Context, client *dynamodb.Client, table string) (*SetupPlan, error) {
 	s, err := New(client, table, Config{})
 	if err != nil {
@@ -57,7 +57,7 @@ func (p *SetupPlan) findMissingParts(ctx context.Context) error {
 	}
 	p.planIndex(d.table)
 	if d.ttl != nil && d.ttl.TimeToLiveStatus == types.TimeToLiveStatusDisabled {
-		return p.planTTL(ctx, &d.layout)
+		p.planTTL()
 	}
 	return nil
 }
@@ -87,41 +87,9 @@ func (p *SetupPlan) planIndex(t *types.TableDescription) {
 	p.Notes = append(p.Notes, "payments need the index, and plain jobs don't")
 }
 
-func (p *SetupPlan) planTTL(ctx context.Context, l *layout) error {
-	shared, err := p.store.looksShared(ctx, l)
-	if err != nil {
-		return err
-	}
-	if shared {
-		p.parts.ttl = sharedTTLAttribute
-		p.Notes = append(p.Notes, "a table has only one TTL attribute; if another program needs TTL, switch it on "+
-			"for that program's attribute instead. Restart your workers afterwards, so that their records get it")
-	} else {
-		p.parts.ttl = attrExpiresAt
-		p.Notes = append(p.Notes, "DynamoDB would delete every item whose "+attrExpiresAt+" has passed, "+
-			"whoever wrote it; a sample of the table has no other program's item")
-	}
+func (p *SetupPlan) planTTL() {
+	p.parts.ttl = addedTTLAttribute
 	p.Changes = append(p.Changes, ttlPart(p.parts.ttl))
-	return nil
-}
-
-// looksShared reports whether other programs use the table. It reads one page, because a restored table can be huge.
-func (s *Store) looksShared(ctx context.Context, l *layout) (shared bool, _ error) {
-	if l.partitionKey != attrID || l.sortKey != "" {
-		return true, nil
-	}
-	var out *dynamodb.ScanOutput
-	err := s.callWithErrorAdvice(ctx, func(ctx context.Context) (err error) {
-		out, err = s.client.Scan(ctx, &dynamodb.ScanInput{TableName: &s.table})
-		return err
-	})
-	if err != nil {
-		return false, err
-	}
-	for _, it := range out.Items {
-		if _, isRecord := l.recordKey(it); !isRecord && !hasText(it, attrID, regionItemID) {
-			return true, nil
-		}
-	}
-	return false, nil
+	p.Notes = append(p.Notes, "a table has only one TTL attribute; if another program needs TTL, or the table had it "+
+		"before a restore, switch it on for that attribute instead. Restart your workers afterwards")
 }
