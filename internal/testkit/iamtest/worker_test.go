@@ -40,6 +40,9 @@ func (h *harness) send(url string, keys ...string) {
 				queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: &key},
 			}
 		}
+		if strings.HasPrefix(key, "malformed") {
+			in.MessageBody = aws.String(`"not a number"`)
+		}
 		if strings.HasSuffix(url, ".fifo") {
 			in.MessageGroupId = aws.String(fmt.Sprint("group-", i))
 			in.MessageDeduplicationId = aws.String(fmt.Sprint(time.Now().UnixNano(), "-", i))
@@ -180,7 +183,7 @@ func TestPolicyOfTheWorker(t *testing.T) {
 func TestPolicyOfAJob(t *testing.T) {
 	inBubble(t, func(h *harness) {
 		url := iamtest.CreateQueuesLikeTerraform(h.T, h.queues, "refunds")
-		h.send(url, "plain-1", "plain-1", "slow-1", "declined-1", "lost-1", "")
+		h.send(url, "plain-1", "plain-1", "slow-1", "declined-1", "lost-1", "", "malformed-1")
 		h.server.ResetCalls()
 		h.server.Inject(awstest.FailBefore("Query", http.StatusBadRequest, "AccessDeniedException"))
 		h.server.Inject(awstest.FailBefore("Scan", http.StatusBadRequest, "AccessDeniedException"))
@@ -211,8 +214,8 @@ func TestPolicyOfAJob(t *testing.T) {
 			h.Errorf("got %d denied calls, want at most those of the start", denied)
 		}
 		left, dead := len(h.server.Messages("refunds")), len(h.server.Messages("refunds-dlq"))
-		if left != 0 || dead != 3 {
-			h.Errorf("got %d messages and %d dead letters, want 0 and 3", left, dead)
+		if left != 0 || dead != 4 {
+			h.Errorf("got %d messages and %d dead letters, want 0 and 4", left, dead)
 		}
 		iamtest.WantExactPolicy(h.T, "job", allowed, named, *rewrite)
 	})
