@@ -168,6 +168,20 @@ func TestDoBacksOffFromOneSecond(t *testing.T) {
 	})
 }
 
+// Such attempts are not counted, so their number cannot make the wait grow.
+func TestDoBacksOffDuringAnOutage(t *testing.T) {
+	t.Parallel()
+	bubble(t, dedupe.AtLeastOnce(), dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
+		calls := 0
+		for start := time.Now(); time.Since(start) < time.Hour; calls++ {
+			time.Sleep(wantAction(t, client, dedupe.Unavailable(errors.New("down")), dedupe.ActionRetry).RetryAfter)
+		}
+		if calls > 25 {
+			t.Errorf("got %d calls in an hour, want at most 25", calls)
+		}
+	})
+}
+
 func TestActionPrintsItsName(t *testing.T) {
 	t.Parallel()
 	got := fmt.Sprint(dedupe.ActionRetry, dedupe.ActionAck, dedupe.ActionDeadLetter, dedupe.Action(7))
