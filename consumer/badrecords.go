@@ -31,7 +31,7 @@ const (
 // the store rejects the write.
 type badRecordTracker struct {
 	mu        sync.Mutex
-	unwritten map[*deliveryJob]failingOutcomeWrite
+	unwritten map[*deliveryTask]failingOutcomeWrite
 	unusable  map[dedupe.Key]time.Time // until when the record counts
 }
 
@@ -42,64 +42,64 @@ type failingOutcomeWrite struct {
 }
 
 // trackUnwrittenOutcome is called for each failed write of the outcome, and with nil at the end.
-func (j *deliveryJob) trackUnwrittenOutcome(err error) {
-	t := &j.c.badRecords
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (t *deliveryTask) trackUnwrittenOutcome(err error) {
+	b := &t.c.badRecords
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	if err == nil {
-		delete(t.unwritten, j)
+		delete(b.unwritten, t)
 		return
 	}
 	now := time.Now()
-	t.unwritten[j] = failingOutcomeWrite{since: cmp.Or(t.unwritten[j].since, now), failedAt: now, err: err}
+	b.unwritten[t] = failingOutcomeWrite{since: cmp.Or(b.unwritten[t].since, now), failedAt: now, err: err}
 }
 
 // nackUnusableRecord nacks a message whose claim fails although the store works. It warns once for each record.
-func (j *deliveryJob) nackUnusableRecord(err error) queue.Settlement {
-	lease, deliveries := j.route.engine.Rules().Lease, j.Message.ReceiveCount
+func (t *deliveryTask) nackUnusableRecord(err error) queue.Settlement {
+	lease, deliveries := t.route.engine.Rules().Lease, t.Message.ReceiveCount
 	if deliveries == 0 { // The broker does not count them.
-		deliveries = int(time.Since(j.Message.SentAt) / lease)
+		deliveries = int(time.Since(t.Message.SentAt) / lease)
 	}
 	if errors.Is(err, payloadhash.ErrUnknownScheme) && deliveries >= maxUnknownSchemeDeliveries {
-		return j.deadLetterInvalid(deadletter.UnknownFingerprintScheme, err)
+		return t.deadLetterInvalid(deadletter.UnknownFingerprintScheme, err)
 	}
-	settlement := j.RetryLater(retrypolicy.JitteredAtLeast(lease))
-	if j.c.badRecords.markUnusable(j.Event.Key, time.Now().Add(settlement.Delay+unusableRecordTTL)) {
-		j.route.log.WarnContext(j.Context(), "a record cannot be used, so its message cannot run; "+
+	settlement := t.RetryLater(retrypolicy.JitteredWait(lease))
+	if t.c.badRecords.markUnusable(t.Event.Key, time.Now().Add(settlement.Delay+unusableRecordTTL)) {
+		t.route.log.WarnContext(t.Context(), "a record cannot be used, so its message cannot run; "+
 			"repair the record, finish the upgrade, or list the old fingerprint settings in Fingerprint.Previous",
-			"message_id", j.Message.ID, j.KeyAttr(), "err", err)
+			"message_id", t.Message.ID, t.KeyAttr(), "err", err)
 	}
-	j.Event.Err = err
+	t.Event.Err = err
 	return settlement
 }
 
-func (t *badRecordTracker) markUnusable(key dedupe.Key, until time.Time) (first bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.expireUnusableLocked()
-	_, known := t.unusable[key]
-	if known || len(t.unusable) < maxUnusableRecords {
-		t.unusable[key] = until
+func (b *badRecordTracker) markUnusable(key dedupe.Key, until time.Time) (first bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.expireUnusableLocked()
+	_, known := b.unusable[key]
+	if known || len(b.unusable) < maxUnusableRecords {
+		b.unusable[key] = until
 	}
 	return !known
 }
 
 // expireUnusableLocked forgets the records whose messages have stopped failing here.
-func (t *badRecordTracker) expireUnusableLocked() {
+func (b *badRecordTracker) expireUnusableLocked() {
 	now := time.Now()
-	maps.DeleteFunc(t.unusable, func(_ dedupe.Key, until time.Time) bool { return now.After(until) })
+	maps.DeleteFunc(b.unusable, func(_ dedupe.Key, until time.Time) bool { return now.After(until) })
 }
 
 // addToStatsLocked adds the bad records of the chosen operations to their stats.
-func (t *badRecordTracker) addToStatsLocked(w *Stats, chosen func(operation string) bool) {
-	for key := range t.unusable {
+func (b *badRecordTracker) addToStatsLocked(w *Stats, chosen func(operation string) bool) {
+	for key := range b.unusable {
 		if chosen(key.Operation) {
 			w.UnusableRecords++
 		}
 	}
 	var latest time.Time
-	for j, u := range t.unwritten {
-		if !chosen(j.route.cfg.Operation) {
+	for t, u := range b.unwritten {
+		if !chosen(t.route.cfg.Operation) {
 			continue
 		}
 		w.UnwrittenOutcomes++

@@ -34,24 +34,24 @@ type TenantLimiter interface {
 
 // applyRateLimit checks a message against its tenant's rate limit for new idempotency keys. If the message may not run
 // yet, ok is false, and d either postpones it in memory or nacks it.
-func (j *deliveryJob) applyRateLimit() (d queue.Settlement, ok bool) {
-	keys, tenant := j.route.cfg.TenantLimiter, j.Event.Key.Tenant
+func (t *deliveryTask) applyRateLimit() (d queue.Settlement, ok bool) {
+	keys, tenant := t.route.cfg.TenantLimiter, t.Event.Key.Tenant
 	// RateLimited is already set if the message was postponed here before. It has waited, and its key is reserved.
-	if keys == nil || j.Event.RateLimited || keys.Available(tenant) || j.hasRecord() {
+	if keys == nil || t.Event.RateLimited || keys.Available(tenant) || t.hasRecord() {
 		return d, true
 	}
-	j.Event.RateLimited = true
-	wait, reserved := j.c.rateLimitWaiters.reserve(keys, tenant)
+	t.Event.RateLimited = true
+	wait, reserved := t.c.rateLimitWaiters.reserve(keys, tenant)
 	if reserved {
 		return worker.Postpone(wait), false
 	}
-	return j.RetryLater(retrypolicy.RateLimitedDelay(wait, j.Message.ReceiveCount)), false
+	return t.RetryLater(retrypolicy.RateLimitedDelay(wait, t.Message.ReceiveCount)), false
 }
 
 // chargeTenantLimiter counts a claim that created a record against the limit, unless Reserve has counted it.
-func (j *deliveryJob) chargeTenantLimiter(rec *store.Record) {
+func (t *deliveryTask) chargeTenantLimiter(rec *store.Record) {
 	// The two times are equal if this claim has created the record. A retry claims it later.
-	if keys := j.route.cfg.TenantLimiter; keys != nil && !j.Event.RateLimited &&
+	if keys := t.route.cfg.TenantLimiter; keys != nil && !t.Event.RateLimited &&
 		rec.CreatedAt.Equal(rec.Lease.ClaimedAt) {
 		keys.Consume(rec.Key.Tenant)
 	}
@@ -59,11 +59,11 @@ func (j *deliveryJob) chargeTenantLimiter(rec *store.Record) {
 
 // hasRecord recognizes duplicates and retries, which create no key and so are not limited. It also returns true if the
 // store fails, because the claim that follows knows how to handle an outage.
-func (j *deliveryJob) hasRecord() bool {
+func (t *deliveryTask) hasRecord() bool {
 	const loadTime = 5 * time.Second
-	ctx, cancel := context.WithTimeout(j.Context(), loadTime)
+	ctx, cancel := context.WithTimeout(t.Context(), loadTime)
 	defer cancel()
-	rec, err := j.route.engine.Load(ctx, j.Event.Key)
+	rec, err := t.route.engine.Load(ctx, t.Event.Key)
 	return err != nil || rec.State != store.StateAbsent
 }
 

@@ -16,11 +16,11 @@ type harness struct {
 	runs       []run // in the order of their starts
 
 	unsettled   bool // The broker does not respond, so entries stay Settling.
-	storeIsSlow bool // No running job is in its handler.
+	storeIsSlow bool // No running task is in its handler.
 	printed     []string
 }
 
-// A run is a job whose end is known.
+// A run is a task whose end is known.
 type run struct {
 	entry  *Entry
 	endsAt time.Time
@@ -125,11 +125,11 @@ func (h *harness) waitUntil(end time.Time) {
 	h.now = end
 }
 
-// run starts whatever may start for a time. job says how long each run takes, and how it ends.
-func (h *harness) run(lasts time.Duration, job func(*Entry) (time.Duration, RunResult)) {
+// run starts whatever may start for a time. task says how long each run takes, and how it ends.
+func (h *harness) run(lasts time.Duration, task func(*Entry) (time.Duration, RunResult)) {
 	for end := h.now.Add(lasts); ; {
 		for e := h.start(); e != nil; e = h.start() {
-			takes, result := job(e)
+			takes, result := task(e)
 			h.runs = append(h.runs, run{e, h.now.Add(takes), result})
 		}
 		slices.SortStableFunc(h.runs, func(a, b run) int { return a.endsAt.Compare(b.endsAt) })

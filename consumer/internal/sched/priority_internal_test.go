@@ -10,21 +10,21 @@ import (
 // A scheduler that compared only some scopes would share starts and not slots, and the slow tenants would take all.
 func TestQuickTenantKeepsItsSlotAmongManySlowOnes(t *testing.T) {
 	t.Parallel()
-	const slow, quickJobs = 40, 50
+	const slow, quickTasks = 40, 50
 	s, now := New(Config{Slots: slow + 1, MultiTenant: true}), time.Unix(0, 0)
 	for i := range 3 * slow {
 		addReady(s, &Entry{Scope: OperationTenantScope{Tenant: strconv.Itoa(i % slow)}}, now)
 	}
-	for range quickJobs {
+	for range quickTasks {
 		addReady(s, &Entry{Scope: OperationTenantScope{Tenant: "quick"}}, now)
 	}
 	for range slow {
 		s.StartNext(now)
 	}
-	for i := range quickJobs {
+	for i := range quickTasks {
 		e := s.StartNext(now)
 		if e.Scope.Tenant != "quick" {
-			t.Fatalf("after %d quick jobs, tenant %s got a second slot", i, e.Scope.Tenant)
+			t.Fatalf("after %d quick tasks, tenant %s got a second slot", i, e.Scope.Tenant)
 		}
 		now = now.Add(time.Millisecond)
 		s.Finish(e, RunResult{Outcome: Succeeded}, now)
@@ -87,7 +87,7 @@ func addReady(s *Scheduler, e *Entry, now time.Time) {
 func bestQueue(s *Scheduler, now time.Time) (best *readyQueue) {
 	for _, c := range s.scopes {
 		for _, l := range []*readyQueue{&c.firstTries, &c.retries} {
-			if len(l.ready) > 0 && !c.operation.atJobLimit() && (best == nil || comparePriority(l, best, now) < 0) {
+			if len(l.ready) > 0 && !c.operation.atTaskLimit() && (best == nil || comparePriority(l, best, now) < 0) {
 				best = l
 			}
 		}

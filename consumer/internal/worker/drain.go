@@ -32,7 +32,7 @@ const (
 type shutdownSignals struct {
 	stopCtx  context.Context // When it ends, nothing new starts.
 	workCtx  context.Context // When it ends, handlers should return.
-	graceCtx context.Context // When it ends, jobs give up recording outcomes.
+	graceCtx context.Context // When it ends, tasks give up recording outcomes.
 	abandon  chan struct{}   // When it is closed, the worker no longer waits for handlers.
 
 	stopped     <-chan struct{} // stopCtx.Done()
@@ -55,7 +55,7 @@ func (w *Worker) drain(forHandlers, forSettling time.Duration) {
 		// The timer that extends visibility timeouts must run until the last message is settled.
 		w.unsettled.Wait()
 		w.withLock(w.stopDeliveryTimerLocked)
-		w.stopJobGoroutines()
+		w.stopTaskGoroutines()
 		w.background.Wait()
 		close(done)
 	}()
@@ -98,7 +98,7 @@ func (w *Worker) awaitDrained(done <-chan struct{}, report <-chan time.Time, lim
 			args := []any{"running", h.Running, "held", h.InFlight, "left", left, "then", then}
 			if oldest != nil {
 				age := now.Sub(h.RunningSince).Round(time.Second)
-				args = append(args, "oldest_runs_for", age, oldest.job.KeyAttr())
+				args = append(args, "oldest_runs_for", age, oldest.task.KeyAttr())
 			}
 			w.log.Info("stopping: waiting for handlers", args...)
 		}

@@ -16,16 +16,16 @@ type Processor interface {
 	Check(ctx context.Context) error
 	// OnWorkerStart is called once, after Check has passed. It may start background work with [Worker.Go].
 	OnWorkerStart(ctx context.Context)
-	// NewJob makes the job for a delivery, and may set d.Key and d.Scope.
+	// NewTask makes the task for a delivery, and may set d.Key and d.Scope.
 	// It is called in order of arrival, on the receiver's goroutine, and must not block.
-	NewJob(d *Delivery) Job
+	NewTask(d *Delivery) Task
 	// PingStore reports whether the store responds.
 	// The worker calls it after [Delivery.ReportStoreFailure] until it succeeds.
 	PingStore(ctx context.Context) error
 }
 
-// A Job is the work for one delivery. The worker calls one method at a time, except for KeyAttr.
-type Job interface {
+// A Task is the work for one delivery. The worker calls one method at a time, except for KeyAttr.
+type Task interface {
 	// Run does the work and says how the delivery ends, or returns [Postpone].
 	// It is not called if the delivery is lost or requeued before its turn.
 	Run() queue.Settlement
@@ -36,11 +36,11 @@ type Job interface {
 	AnnotateSettlement(queue.Settlement) queue.Settlement
 	// OnSettled is the last call. It reports how the delivery really ended, and any error of the source.
 	OnSettled(ctx context.Context, how queue.Settlement, err error)
-	// KeyAttr identifies the job in logs.
+	// KeyAttr identifies the task in logs.
 	KeyAttr() slog.Attr
 }
 
-// Postpone makes the worker keep the message hidden, free its slot and call [Job.Run] again after delay. It suits a
+// Postpone makes the worker keep the message hidden, free its slot and call [Task.Run] again after delay. It suits a
 // short wait, as for a tenant's rate limit: a nack would count toward the queue's maxReceiveCount.
 func Postpone(delay time.Duration) queue.Settlement {
 	return queue.Settlement{Disposition: postponed, Delay: delay}

@@ -132,7 +132,7 @@ func (c *chaosTest) wantRecovery(p *process) {
 		c.t.Errorf("after the chaos test, %d messages are left: %+v", left, h)
 	}
 	if n := c.unsettled.Load(); n != 0 {
-		c.t.Errorf("%d jobs have not heard of their end", n)
+		c.t.Errorf("%d tasks have not heard of their end", n)
 	}
 	c.send(40, "slow", 0)
 	<-time.After(time.Minute)
@@ -185,14 +185,14 @@ func (p *process) PingStore(context.Context) error {
 	return nil
 }
 
-func (p *process) NewJob(d *worker.Delivery) worker.Job {
+func (p *process) NewTask(d *worker.Delivery) worker.Task {
 	e, _ := d.Message.Receipt.(*entry)
 	d.Key, d.Scope.Tenant = e.ID, e.tenant
 	p.s.unsettled.Add(1)
-	return &job{Delivery: d, s: p.s, p: p, e: e}
+	return &task{Delivery: d, s: p.s, p: p, e: e}
 }
 
-type job struct {
+type task struct {
 	*worker.Delivery
 
 	s       *chaosTest
@@ -201,103 +201,103 @@ type job struct {
 	settled bool // It has no lock, so that the race detector sees calls that overlap.
 }
 
-func (j *job) KeyAttr() slog.Attr { return slog.String("key", j.Key) }
+func (tk *task) KeyAttr() slog.Attr { return slog.String("key", tk.Key) }
 
-func (j *job) Recover(error) queue.Settlement { return j.backOff() }
+func (tk *task) Recover(error) queue.Settlement { return tk.backOff() }
 
-func (*job) AnnotateSettlement(d queue.Settlement) queue.Settlement { return d }
+func (*task) AnnotateSettlement(d queue.Settlement) queue.Settlement { return d }
 
-func (j *job) OnSettled(context.Context, queue.Settlement, error) {
-	j.wantUnsettled()
-	j.settled = true
-	j.s.unsettled.Add(-1)
-	j.s.mayCrash(j.Key, true)
+func (tk *task) OnSettled(context.Context, queue.Settlement, error) {
+	tk.wantUnsettled()
+	tk.settled = true
+	tk.s.unsettled.Add(-1)
+	tk.s.mayCrash(tk.Key, true)
 }
 
-func (j *job) wantUnsettled() {
-	if j.settled {
-		j.s.t.Errorf("the job of %s is called after its end", j.Key)
+func (tk *task) wantUnsettled() {
+	if tk.settled {
+		tk.s.t.Errorf("the task of %s is called after its end", tk.Key)
 	}
 }
 
-func (j *job) Run() (how queue.Settlement) {
-	j.wantUnsettled()
-	j.s.linger(j.Key, time.Second)
-	if j.s.storeDown.Load() || j.s.chance(j.Key, 2) {
-		how, _ = j.ReportStoreFailure(errChaos)
+func (tk *task) Run() (how queue.Settlement) {
+	tk.wantUnsettled()
+	tk.s.linger(tk.Key, time.Second)
+	if tk.s.storeDown.Load() || tk.s.chance(tk.Key, 2) {
+		how, _ = tk.ReportStoreFailure(errChaos)
 		return how
 	}
-	if j.ReportStoreSuccess(); j.s.chance(j.Key, 3) {
+	if tk.ReportStoreSuccess(); tk.s.chance(tk.Key, 3) {
 		return worker.Postpone(5 * time.Second)
 	}
 	func() {
-		ctx, cancel := context.WithCancelCause(j.StartRun().Context)
-		defer j.EndRun()
+		ctx, cancel := context.WithCancelCause(tk.StartRun().Context)
+		defer tk.EndRun()
 		defer cancel(nil)
 		if ctx.Err() == nil {
-			j.StartHandler(ctx, cancel)
-			defer j.EndHandler()
-			j.handle(ctx)
+			tk.StartHandler(ctx, cancel)
+			defer tk.EndHandler()
+			tk.handle(ctx)
 		}
 	}()
-	defer j.s.mayCrash(j.Key, true)
-	return j.decide()
+	defer tk.s.mayCrash(tk.Key, true)
+	return tk.decide()
 }
 
-func (j *job) handle(ctx context.Context) {
-	lane := cmp.Or(j.Message.Group, j.Key)
-	if _, busy := j.p.running.LoadOrStore(lane, true); busy {
-		j.s.t.Errorf("two handlers run in lane %s", lane)
+func (tk *task) handle(ctx context.Context) {
+	lane := cmp.Or(tk.Message.Group, tk.Key)
+	if _, busy := tk.p.running.LoadOrStore(lane, true); busy {
+		tk.s.t.Errorf("two handlers run in lane %s", lane)
 	}
-	defer j.p.running.Delete(lane)
-	j.checkStart()
-	j.s.mayCrash(j.Key, true)
-	if j.s.chance(j.Key, 2) {
+	defer tk.p.running.Delete(lane)
+	tk.checkStart()
+	tk.s.mayCrash(tk.Key, true)
+	if tk.s.chance(tk.Key, 2) {
 		<-time.After(2 * time.Minute) // It ignores its context.
-	} else if j.Scope.Tenant == "slow" || j.s.chance(j.Key, 2) {
+	} else if tk.Scope.Tenant == "slow" || tk.s.chance(tk.Key, 2) {
 		backoff.Sleep(ctx, 90*time.Second)
 	}
 }
 
-func (j *job) checkStart() {
-	s := j.s
-	if h := j.p.Health(); h.Running-h.LeakedHandlers > j.p.Config().Workers {
+func (tk *task) checkStart() {
+	s := tk.s
+	if h := tk.p.Health(); h.Running-h.LeakedHandlers > tk.p.Config().Workers {
 		s.t.Errorf("too many handlers run: %+v", h)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, hidden := entryOf(j.Message); !hidden {
-		s.t.Errorf("%s starts although it is no longer hidden", j.Key)
+	if _, hidden := entryOf(tk.Message); !hidden {
+		s.t.Errorf("%s starts although it is no longer hidden", tk.Key)
 	}
-	first := slices.IndexFunc(s.entries, func(e *entry) bool { return e.Group == j.e.Group && !e.done })
-	if j.e.Group != "" && !j.e.done && s.entries[first] != j.e {
-		s.t.Errorf("%s overtakes %s", j.Key, s.entries[first].ID)
+	first := slices.IndexFunc(s.entries, func(e *entry) bool { return e.Group == tk.e.Group && !e.done })
+	if tk.e.Group != "" && !tk.e.done && s.entries[first] != tk.e {
+		s.t.Errorf("%s overtakes %s", tk.Key, s.entries[first].ID)
 	}
 }
 
-func (j *job) backOff() queue.Settlement {
-	return worker.Nack(backoff.ExponentialDelay(time.Second, 10*time.Minute, max(j.Message.ReceiveCount, 1)-1))
+func (tk *task) backOff() queue.Settlement {
+	return worker.Nack(backoff.ExponentialDelay(time.Second, 10*time.Minute, max(tk.Message.ReceiveCount, 1)-1))
 }
 
-func (j *job) decide() queue.Settlement {
-	s, end := j.s, queue.Acked
+func (tk *task) decide() queue.Settlement {
+	s, end := tk.s, queue.Acked
 	switch {
-	case !j.HandlerStarted() || s.chance(j.Key, 10):
-		return j.backOff()
-	case s.providerDown.Load() && s.chance(j.Key, 10):
-		j.ReportUnknownOutcome()
-		return j.backOff()
-	case s.providerDown.Load() || s.chance(j.Key, 5) || j.Scope.Tenant == "bad" && !s.baseline.Load():
-		delay := time.Duration(s.roll(j.Key, 10)/9) * 10 * time.Minute
-		return j.ReportProviderUnavailable(errChaos, delay, s.chance(j.Key, 10))
-	case s.chance(j.Key, 5):
+	case !tk.HandlerStarted() || s.chance(tk.Key, 10):
+		return tk.backOff()
+	case s.providerDown.Load() && s.chance(tk.Key, 10):
+		tk.ReportUnknownOutcome()
+		return tk.backOff()
+	case s.providerDown.Load() || s.chance(tk.Key, 5) || tk.Scope.Tenant == "bad" && !s.baseline.Load():
+		delay := time.Duration(s.roll(tk.Key, 10)/9) * 10 * time.Minute
+		return tk.ReportProviderUnavailable(errChaos, delay, s.chance(tk.Key, 10))
+	case s.chance(tk.Key, 5):
 		end = queue.DeadLettered
 	default:
-		j.ReportSuccess()
+		tk.ReportSuccess()
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	j.e.done = true
+	tk.e.done = true
 	return queue.Settlement{Disposition: end}
 }
 
@@ -312,7 +312,7 @@ type entry struct {
 	tenant     string
 	visibleAt  time.Time
 	revoked    chan struct{} // of the latest delivery
-	done, gone bool          // A job has finished it; the broker has removed it.
+	done, gone bool          // A task has finished it; the broker has removed it.
 }
 
 func (c *chaosTest) shared() bool { return c.seed%2 == 1 }
@@ -368,7 +368,7 @@ func (c *chaosTest) Settle(_ context.Context, m *queue.Message, d queue.Settleme
 	return false, c.call("settle", m, func(e *entry) {
 		e.gone = d.Disposition == queue.Acked || d.Disposition == queue.DeadLettered
 		if e.gone && !e.done {
-			c.t.Errorf("%s is removed, but no job has finished it", m.ID)
+			c.t.Errorf("%s is removed, but no task has finished it", m.ID)
 		}
 		if d.Disposition == queue.Nacked {
 			e.visibleAt = time.Now().Add(min(d.Delay, 2*time.Minute)) // The cap keeps the test short.
