@@ -32,8 +32,8 @@ func TestDelays(t *testing.T) {
 		"requeue, fourth of five":        {of(4, 5).StopOrPauseDelay(), 16 * minute, 18 * minute},
 		"requeue after the last receive": {of(5, 5).StopOrPauseDelay(), 0, 0},
 
-		"first failure":         {backoff.DelayAfterFailure(1), second / 2, second},
-		"late failure":          {backoff.DelayAfterFailure(25), 5 * minute, 10 * minute},
+		"first failure":         {backoff.DelayAfterFailure(1, retrypolicy.RandomJitter), second / 2, second},
+		"late failure":          {backoff.DelayAfterFailure(25, retrypolicy.RandomJitter), 5 * minute, 10 * minute},
 		"first unavailable":     {retrypolicy.UnavailableDelay(0, false), second / 2, second},
 		"unavailable in outage": {retrypolicy.UnavailableDelay(hour, false), 5 * second, 10 * second},
 		"unavailable, alone":    {retrypolicy.UnavailableDelay(hour, true), 150 * second, 5 * minute},
@@ -61,14 +61,14 @@ func TestLastFourWaitsAreStretched(t *testing.T) {
 		{of(4, 5), 2 * hour, 2 * hour},
 	} {
 		most := min(c.least+c.least/10, max(hour, c.visibility))
-		if got := c.budget.Stretch(second, c.visibility); got < c.least || got > most {
+		if got := c.budget.Stretch(second, c.visibility, retrypolicy.RandomJitter); got < c.least || got > most {
 			t.Errorf("%+v, visibility %v: got %v, want %v to %v", c.budget, c.visibility, got, c.least, most)
 		}
 	}
 	for budget, delay := range map[retrypolicy.ReceiveBudget]time.Duration{
 		of(95, 100): second, of(500, 0): second, of(4, 5): 3 * hour,
 	} {
-		if got := budget.Stretch(delay, minute); got != delay {
+		if got := budget.Stretch(delay, minute, retrypolicy.RandomJitter); got != delay {
 			t.Errorf("%+v: got %v, want the %v that was asked for", budget, got, delay)
 		}
 	}
