@@ -37,7 +37,7 @@ func withBank(t *testing.T, f func(t *testing.T, b *bank)) {
 	t.Helper()
 	onCall(t, func(t *testing.T, h *harness) {
 		h.env["CLAIMONCE_OPERATION"] = "refund"
-		h.env["CLAIMONCE_TENANT"] = "acme"
+		h.tenant = "acme"
 		b := &bank{shop: openShop(h), recovery: dedupe.AtMostOnce()}
 		b.change = b.configure
 		f(t, b)

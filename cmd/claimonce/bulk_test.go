@@ -209,7 +209,7 @@ func TestAListWarnsThatADeclineAfterADoubtWillCount(t *testing.T) {
 
 func TestARetryOfOneKeyCannotBeRepeatedUnseen(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
-		const retry = " --resend redrive --reason owed"
+		const retry = " --reason owed"
 		b.order("lost", 1200, errRequestLost)
 		b.does("allow-retry lost --yes"+retry, 0)
 		b.does("redrive --queue refunds --yes", 0)
@@ -241,6 +241,6 @@ func TestAListTerminatesQueuedKeysAndTheirRetryWarnsOfAnyBody(t *testing.T) {
 		b.does("terminate --queued --yes"+b.listFlags("not_seen", "o1"), 0)
 		b.order("o1", 1200)
 		b.wantPaid()
-		b.wantSays("allow-retry o1 --resend shop --reason owed", "whatever its body")
+		b.wantSays("allow-retry o1 --reason owed", "whatever its body")
 	})
 }

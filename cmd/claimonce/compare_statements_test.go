@@ -133,8 +133,8 @@ func TestCompareJudgesAllLinesOfAStepTogether(t *testing.T) {
 		{"a fee", allPaid + "70000001,<a>,fee,\n", nightly + " --ignore status=fee", exitOK, "--ignore leaves"},
 		{"a key in another cell", allPaid + "9,,paid,<a>\n", nightly, exitDiscrepancies, "duplicate "},
 		{"an id in another cell", allPaid + "9,,paid,70000001\n", nightly, exitDiscrepancies, "no_record "},
-		{"a's id beside c's key", allPaid + "9,,declined,70000001 <c>\n", nightly, exitDiscrepancies, "refunda"},
-		{"a's id under c's key", allPaid + "70000001,<c>,declined,\n", nightly, exitDiscrepancies, "refunda"},
+		{"a's id beside c's key", allPaid + "9,,declined,70000001 <c>\n", nightly, exitDiscrepancies, "inspect a"},
+		{"a's id under c's key", allPaid + "70000001,<c>,declined,\n", nightly, exitDiscrepancies, "inspect a"},
 		{"debits", amounts, debits, exitOK, ""},
 		{"an unclassified credit", back, debits, exitRejected, "betrag=positive"},
 		{"a credit", back, debits + " --returned betrag=positive", exitDiscrepancies, "returned "},
@@ -218,7 +218,7 @@ func TestCompareAsksForAllAttemptsUnlessAnEarlierNightSawThem(t *testing.T) {
 			h.input = "reference,id\n" + first
 			const firstDay = "compare -o refund - --from 2000-01-01 --to 2000-01-02"
 			wantTexts(t, h.does(firstDay, exitOK), "do not retry it: operation refund, key a,")
-			h.does("allow-retry -o refund a --reason overlooked --yes --resend sam", exitOK)
+			h.does("allow-retry -o refund a --reason overlooked --yes", exitOK)
 			h.input = "reference,id\n" + h.refund("a", "re_2", nil) + ",re_2\n"
 			time.Sleep(48 * time.Hour)
 			night := fmt.Sprintf("compare -o refund - --from 2000-01-%02d --to 2000-01-%02d", days+1, days+3)
@@ -234,7 +234,7 @@ func TestCompareAsksForAllStatementsIfALongStepHasNoLine(t *testing.T) {
 		time.Sleep(12 * time.Hour)
 		h.refund("a", "", errReset)
 		time.Sleep(4 * 24 * time.Hour)
-		h.does("allow-retry -o refund a --reason unpaid --yes --resend sam", exitOK)
+		h.does("allow-retry -o refund a --reason unpaid --yes", exitOK)
 		h.refund("a", "re_1", nil)
 		h.input = "reference,id\n" + h.refund("b", "re_2", nil) + ",re_2\n"
 		time.Sleep(4 * 24 * time.Hour)

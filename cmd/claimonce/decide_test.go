@@ -48,20 +48,20 @@ func TestAnUnknownOutcomeIsFoundUnderstoodAndResolved(t *testing.T) {
 		h.leave("order-18", true, errReset)
 		h.leave("order-19", false, nil)
 		time.Sleep(10 * time.Minute)
-		h.does("list --attention", 0)
+		h.does("list", 0)
 		h.does("inspect 4:acme6:refundorder-17", 0)
-		const paid = "complete-step 4:acme6:refundorder-17 --step charge --provider-id re_91 --reason it's~listed"
+		const paid = "resolve 4:acme6:refundorder-17 --step charge --provider-id re_91 --reason it's~listed"
 		h.does(paid, 0)
 		h.wantState(keyOf("order-17"), store.StateUnknown)
 		h.does(paid+" --yes", 0)
-		h.does("list --attention", 0)
+		h.does("list", 0)
 		h.does("inspect 4:acme6:refundorder-17", 0)
 		h.leave("order-17", true, nil) // its message comes again
 		h.wantState(keyOf("order-17"), store.StateCompleted)
 		h.does("allow-retry order-18 -o refund -t acme --reason not~in~its~list --yes", 0)
 		h.wantState(keyOf("order-18"), store.StateRetryable)
 		h.leave("order-18", true, nil) // its message comes again
-		h.does("list --attention", 0)
+		h.does("list", 0)
 		h.does("inspect 4:acme6:refundorder-18", 0)
 		h.golden("night")
 	})
@@ -141,23 +141,23 @@ func TestAnOperatorCompletesTheInterruptedStep(t *testing.T) {
 		h.does("table create --audit-table trail", 0)
 		h.log.Reset()
 		const id = " 4:acme6:refundp-1 "
-		const finish = "complete-step" + id + "--reason listed --yes --audit-table trail"
+		const finish = "resolve" + id + "--reason listed --yes --audit-table trail"
 		payout := consoletest.ThreeStepPayout{
 			Dedupe: h.dedupeClient(dedupe.Config{}), Key: keyOf("p-1"), Recovery: dedupe.AtMostOnce(),
 		}
 		payout.RunOnce(t.Context(), errReset)
 		time.Sleep(10 * time.Minute)
-		h.does("list --attention", 0)
+		h.does("list", 0)
 		h.does("inspect"+id, 0)
 		h.does("resolve"+id+"--reason listed --yes", exitRejected)
 		h.does("terminate"+id+"--reason closed --verified", 0)
-		h.does(finish+" --provider-id tr_9", exitUsage)
+		h.does(finish+" --provider-id tr_9", exitRejected)
 		h.does(finish+" --step transfer", exitUsage)
 		h.does(finish+" --step transfer --provider-id …", exitUsage)
 		h.does(finish+" --step reserve --provider-id tr_9", exitRejected)
 		h.does(finish+" --step transfer --provider-id tr_9", 0)
 		h.does(finish+" --step transfer --provider-id tr_9", exitRejected)
-		h.does("list --attention", 0)
+		h.does("list", 0)
 		h.does("inspect"+id+"--audit-table trail", 0)
 		h.does("terminate"+id+"--reason wrong --yes", exitRejected)
 		h.golden("payout")
@@ -189,7 +189,7 @@ func TestGivenUpOperationRunsAgainOnlyByItsOwnDecision(t *testing.T) {
 		wantTexts(h.t, h.does(redrive, exitRejected), "claimonce allow-retry")
 		h.wantState(keyOf("order-1"), store.StateFailed)
 
-		h.wantSays("allow-retry order-1 -o refund -t acme --reason asked --resend me --yes",
+		h.wantSays("allow-retry order-1 -o refund -t acme --reason asked --yes",
 			"requested it again")
 		h.does(redrive, 0)
 		s.change = nil
@@ -240,8 +240,8 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 				recovery = reconcile.Lookup(time.Minute, find)
 				s.work(10 * time.Minute)
 				s.wantState(keyOf("order-1"), store.StateUnknown)
-				s.wantSays("list --attention", "RECONCILE GROUP", old)
-				s.wantSays("list --attention --json", `"reconcile_group":"`+old+`"`)
+				s.wantSays("list", "RECONCILE GROUP", old)
+				s.wantSays("list --json", `"reconcile_group":"`+old+`"`)
 				s.wantSays("inspect order-1 -o refund -t acme", "reconcile group  ",
 					"waits for the lookup function of “"+old+"”")
 
@@ -263,9 +263,9 @@ func TestALongLoopIsFinishedWithThePrintedCommand(t *testing.T) {
 		s.work(10 * time.Minute)
 		s.wantSays("redrive "+flags, "p-1", "partially completed")
 
-		_, command, _ := strings.Cut(s.does("inspect p-1 -o refund -t acme", 0), "\n  claimonce complete-step ")
+		_, command, _ := strings.Cut(s.does("inspect p-1 -o refund -t acme", 0), "\n  claimonce resolve ")
 		command, _, _ = strings.Cut(command, "\n")
-		args, err := words("claimonce complete-step " + strings.ReplaceAll(command, "…", "tr_9") + " --yes")
+		args, err := words("claimonce resolve " + strings.ReplaceAll(command, "…", "tr_9") + " --yes")
 		consoletest.Must(s.t, err)
 		if code, out, errs := s.runArgs(s.t.Context(), args); code != 0 {
 			s.t.Fatalf("%q: got exit %d and %s%s, want 0", args, code, out, errs)
@@ -306,9 +306,9 @@ func TestTimeAloneListsAnUnavailableOperationAndItCanBeTerminatedBetweenRetries(
 		key, forbidden := dedupe.Key{Operation: "capture", ID: "o-52"}, dedupe.Unavailable(errors.New("403"))
 		h.attempt(key, forbidden)
 		time.Sleep(4*time.Hour - time.Minute)
-		wantTexts(t, h.does("list --attention", 0), "nothing found")
+		wantTexts(t, h.does("list", 0), "nothing found")
 		time.Sleep(time.Minute)
-		wantTexts(t, h.does("list --attention", 0), "retryable, unavailable for hours", "403", "o-52")
+		wantTexts(t, h.does("list", 0), "retryable, unavailable for hours", "403", "o-52")
 		wantTexts(t, h.does("inspect o-52 --operation capture", 0),
 			"unavailable since", "Do nothing by hand", "claimonce terminate")
 		wantTexts(t, h.does("inspect o-52 --operation capture --json", 0), `"long_outage":true`, `"unavailable_since"`)
@@ -319,6 +319,6 @@ func TestTimeAloneListsAnUnavailableOperationAndItCanBeTerminatedBetweenRetries(
 		h.attempt(key, forbidden)
 		h.does(terminate+" --yes "+suggested, 0)
 		h.wantState(key, store.StateTerminated)
-		wantTexts(t, h.does("list --attention", 0), "nothing found")
+		wantTexts(t, h.does("list", 0), "nothing found")
 	})
 }

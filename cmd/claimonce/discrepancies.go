@@ -203,7 +203,7 @@ func (c *compareCmd) printLegend(w io.Writer, found admin.Comparison) {
 	}
 	if first := found.Discrepancies[0]; first.Kind != admin.NoRecord {
 		fmt.Fprintf(w, "\nTo see the record's ids, run: claimonce inspect %s --result\n"+
-			"To see how it happened, search the console for the id in that command.\n", shellQuoteID(first.Key))
+			"To see how it happened, search the console for its key.\n", quotedKeyArgs(first.Key))
 	}
 }
 

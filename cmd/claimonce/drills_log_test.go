@@ -32,7 +32,7 @@ func aStalledWorkerPays(d *drill) {
 		time.Sleep(10 * time.Minute)
 		grant()
 		d.does("terminate --verified --reason unpaid --yes "+keyOf(subject).StoreID(), 0)
-		d.does("allow-retry --resend producer --reason owed --yes "+keyOf(subject).StoreID()+d.seen(subject), 0)
+		d.does("allow-retry --reason owed --yes "+keyOf(subject).StoreID()+d.seen(subject), 0)
 		d.meets(nil)
 		return "re_90", nil
 	}

@@ -114,7 +114,7 @@ func (d *drill) badDeploy() {
 
 func theReasonIsFound(d *drill) {
 	d.badDeploy()
-	d.sees("redrive", "body_malformed", subject, "--invalid")
+	d.sees("dead-letters", "body_malformed", subject, "--invalid")
 	consoletest.WantEqual(d.t, "dead letters", d.dead(), 1)
 }
 
@@ -176,14 +176,14 @@ func oneTenantFails(d *drill) {
 // inDoubt leaves the step's outcome unknown, and finds the operation. Its message is then a dead letter.
 func (d *drill) inDoubt(response error) {
 	d.meets(response)
-	d.sees("list --attention", d.own["KEY"], "unknown")
+	d.sees("list$", d.own["KEY"], "unknown")
 	d.sees("inspect", "pay: in doubt", "downstream key", "until an operator resolves it")
 }
 
 func itWasPaid(d *drill) {
 	d.inDoubt(errResponseLost)
-	d.applies("complete-step")
-	d.sees("list --attention", "partially completed: redrive it")
+	d.applies("--step")
+	d.sees("list$", "partially completed: redrive it")
 	d.applies("redrive")
 	d.wantEnd(store.StateCompleted, 1)
 }
@@ -204,14 +204,14 @@ func itMustNotRun(d *drill) {
 
 func allIsDone(d *drill) {
 	d.inDoubt(errResponseLost)
-	d.applies("resolve")
+	d.applies("--skip-steps")
 	d.send(subject)
 	d.wantEnd(store.StateCompleted, 1)
 }
 
 func itIsUnwanted(d *drill) {
 	d.meets(errNotSent)
-	d.sees("list --attention", d.own["KEY"], "exhausted")
+	d.sees("list$", d.own["KEY"], "exhausted")
 	d.applies("withdrawn")
 	d.types("redrive", exitRejected, "--apply")
 	d.wantEnd(store.StateTerminated, 0)
@@ -278,7 +278,7 @@ func unknownOutcomesAreCounted(d *drill) {
 func oneOrderIsUnavailable(d *drill) {
 	d.meetsBriefly(errForbidden)
 	time.Sleep(4 * time.Hour)
-	d.wantSays("list --attention", "unavailable for hours")
+	d.wantSays("list", "unavailable for hours")
 	d.applies("terminate")
 	d.wantEnd(store.StateTerminated, 0)
 	consoletest.WantEqual(d.t, "dead letters", d.dead(), 1)
@@ -299,7 +299,7 @@ func theQueueWasRenamed(d *drill) {
 	find := func(context.Context, reconcile.Query) (string, bool, error) { return "re_91", true, nil }
 	d.deploy(func(c *consumer.Config) { c.Recovery = reconcile.Lookup(time.Minute, reconcile.Step("pay", find)) })
 	d.work(moment)
-	d.sees("list --attention", d.own["KEY"], "old-refunds")
+	d.sees("list", d.own["KEY"], "old-refunds")
 	d.sees("redrive", "the queue old-refunds", "goes to “refunds”")
 	d.applies("redrive")
 	d.wantEnd(store.StateCompleted, 1)
@@ -308,7 +308,7 @@ func theQueueWasRenamed(d *drill) {
 func theOldSourceLeftAClaim(d *drill) {
 	d.claims(subject, dedupe.Config{ReconcileGroup: "the queue old-refunds"})
 	time.Sleep(10 * time.Minute)
-	d.sees("list --attention", "nothing found")
+	d.sees("list$", "nothing found")
 	d.sees("in_progress", d.own["KEY"], "old-refunds")
 }
 
@@ -318,7 +318,7 @@ func exhaustedJobsPileUp(d *drill) {
 	time.Sleep(15 * 24 * time.Hour)
 	d.attempt(job("new-job"), errNotSent)
 	d.applies("terminate")
-	listed := d.does("list --attention", 0)
+	listed := d.does("list", 0)
 	wantTexts(d.t, listed, "new-job")
 	d.wantNo(listed, "old-job")
 }
@@ -404,8 +404,8 @@ func theMessagesAreSentByHand(d *drill) {
 	d.work(4 * time.Minute)
 	d.change = sending
 	d.sees("list", d.own["KEY"], "messages not sent")
-	d.wantSays("list --attention --older-than 1d", "nothing found")
-	d.wantSays("list --attention --operation mail", "nothing found")
+	d.wantSays("list --older-than 1d", "nothing found")
+	d.wantSays("list --operation mail", "nothing found")
 	createQueue()
 	d.wantSays("inspect "+keyOf(subject).StoreID(), "--drop-messages")
 	wantTexts(d.t, d.does("resolve --reason sent --yes "+keyOf(subject).StoreID(), exitRejected), "add --drop-messages")
@@ -422,7 +422,7 @@ func theProvidersKeyIsFound(d *drill) {
 
 func theAccountIsOpenAgain(d *drill) {
 	d.meets(dedupe.Permanent(errors.New("the account is closed")))
-	d.sees("redrive --operation refund --queue refunds$", "operation_failed", "the account is closed")
+	d.sees("dead-letters --operation", "operation_failed", "the account is closed")
 	d.applies("allow-retry")
 	d.applies("claimonce redrive")
 	d.wantEnd(store.StateCompleted, 1)

@@ -112,7 +112,7 @@ func TestAKeyImportedAsTerminatedRunsOnlyAfterAnOperatorAllowsIt(t *testing.T) {
 		consoletest.WantEqual(t, "runs", s.runs["order-1"], 0)
 		consoletest.WantEqual(t, "dead letters", s.dead(), 1)
 
-		h.does("allow-retry order-1 -o refund -t acme --resend redrive --reason owed --yes"+h.seen("order-1"), exitOK)
+		h.does("allow-retry order-1 -o refund -t acme --reason owed --yes"+h.seen("order-1"), exitOK)
 		h.does("redrive -o refund --queue refunds --yes", exitOK)
 		s.work(time.Minute)
 		consoletest.WantEqual(t, "runs", s.runs["order-1"], 1)
@@ -173,7 +173,7 @@ func TestWorkerSkipsAnImportedKeyUntilAnOperatorUndoesTheImport(t *testing.T) {
 		consoletest.WantEqual(t, "messages", len(s.server.Messages("refunds"))+s.dead(), 0)
 		h.wantSays("list --state completed", "order-1")
 
-		const retry = "allow-retry order-1 -o refund -t acme --reason mistake --resend shop --yes"
+		const retry = "allow-retry order-1 -o refund -t acme --reason mistake --yes"
 		h.does(retry+h.seen("order-1"), exitRejected)
 		h.does("terminate order-1 -o refund -t acme --verified --reason mistake --yes", exitOK)
 		h.does(retry+h.seen("order-1"), exitOK)
@@ -192,7 +192,7 @@ func TestTerminateDoesNotDateAPaymentByItsImport(t *testing.T) {
 		for range 2 { // In the second round, a retry has been allowed and taken back.
 			wantTexts(t, h.does("terminate"+key, exitRejected), "the time before the import")
 			h.does("terminate --verified"+key, exitOK)
-			h.does("allow-retry --resend shop"+key+h.seen("order-1"), exitOK)
+			h.does("allow-retry"+key+h.seen("order-1"), exitOK)
 			h.does("resolve"+key, exitOK)
 		}
 	})
@@ -216,11 +216,11 @@ func TestAKeyThatLooksLikeAnIDDoesNotBlockTheClosingCommand(t *testing.T) {
 	onCall(t, func(_ *testing.T, h *harness) {
 		h.leave("unknown", true, errReset)
 		h.leave(keyOf("unknown").StoreID(), true, nil)
-		h.env["CLAIMONCE_OPERATION"], h.env["CLAIMONCE_TENANT"] = "refund", "acme"
+		h.env["CLAIMONCE_OPERATION"] = "refund"
 		h.input = "unknown\n"
-		_, script, _ := h.run("import --reason restored --yes -")
+		_, script, _ := h.run("import -t acme --reason restored --yes -")
 		h.runScript(script)
-		h.does("import --reason restored -", exitOK)
+		h.does("import -t acme --reason restored -", exitOK)
 	})
 }
 

@@ -37,7 +37,7 @@ func (h *harness) wantSays(line string, want ...string) {
 // An operation stays listed until it ends. While it runs again, nobody must be told to resolve it.
 func TestARetryNeedsNoAttention(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
-		const underWay, list, inspect = "running again", "list --attention", "inspect 4:acme6:refundorder-1"
+		const underWay, list, inspect = "running again", "list", "inspect 4:acme6:refundorder-1"
 		for range engine.DefaultMaxAttempts {
 			h.leave("order-1", false, errors.New("the provider is down"))
 		}
@@ -68,9 +68,9 @@ func TestAllowRetrySaysWhenItRuns(t *testing.T) {
 		h.leave("order-1", true, errReset)
 		time.Sleep(20 * time.Minute)
 		h.wantSays("allow-retry order-1 -o refund -t acme --reason x --yes",
-			"if still queued, comes back within about 22m")
+			"if still queued, comes back when its backoff ends")
 		h.wantSays("inspect order-1 -o refund -t acme",
-			"about as long as it had waited before the decision", "on Kafka with --brokers")
+			"returns by itself when its backoff ends", "on Kafka with --brokers")
 	})
 }
 
@@ -81,18 +81,18 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 		s.down = true
 		s.send("order-declined")
 		s.work(time.Minute)
-		s.wantSays("inspect order-declined -o refund -t acme", "claimonce allow-retry 4:acme6:refundorder-declined")
-		s.does("allow-retry order-declined -o refund -t acme --reason open --resend redrive --yes", 0)
+		s.wantSays("inspect order-declined -o refund -t acme", "claimonce allow-retry order-declined -o refund -t acme")
+		s.does("allow-retry order-declined -o refund -t acme --reason open --yes", 0)
 		s.does("redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue refunds --yes", 0)
 		s.work(time.Minute)
 		s.wantState(keyOf("order-declined"), store.StateFailed)
-		s.does("allow-retry order-declined -o refund -t acme --reason x --resend me --yes"+h.seen("order-declined"), 0)
+		s.does("allow-retry order-declined -o refund -t acme --reason x --yes"+h.seen("order-declined"), 0)
 		s.leave("order-declined", true, errReset)
 		s.does("allow-retry order-declined -o refund -t acme --reason x --yes"+h.seen("order-declined"), 0)
 		s.send("order-declined")
 		s.work(time.Minute)
 		s.wantState(keyOf("order-declined"), store.StateUnknown)
-		s.wantSays("list --attention", "the account is closed (but")
+		s.wantSays("list", "the account is closed (but")
 		s.wantSays("inspect order-declined -o refund -t acme",
 			"(but an earlier attempt may have taken effect)", "A retry was allowed before, and it may have run again",
 			"until an operator resolves it")

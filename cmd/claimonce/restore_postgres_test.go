@@ -136,7 +136,7 @@ func (d *restoreDrill) loseRecords() {
 		return nil
 	}})
 	for _, order := range []string{"new-keys", "in-doubt", "failed"} {
-		d.does("allow-retry -o refund --reason fixed --resend shop --yes "+order, exitOK)
+		d.does("allow-retry -o refund --reason fixed --yes "+order, exitOK)
 	}
 	for _, order := range []string{"retryable", "new-keys", "partial", "in-doubt", "failed", "lost"} {
 		d.deliver(order, nil)
@@ -278,7 +278,7 @@ func (d *restoreDrill) resendAll() {
 		}
 		if rec.State != store.StateCompleted && rec.State != store.StateAbsent {
 			seen := " --if-revision " + triage.OperatorVisibleRevision(rec)
-			d.does("allow-retry -o refund --reason advised --resend shop --yes "+order+seen, exitOK)
+			d.does("allow-retry -o refund --reason advised --yes "+order+seen, exitOK)
 		}
 		d.deliver(order, nil)
 	}

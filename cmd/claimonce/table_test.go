@@ -88,7 +88,7 @@ func TestTableWithoutTheIndexIsAcceptedWithANote(t *testing.T) {
 		}
 		wantTexts(t, h.does("table check", 0), "note: it has no index", "only a Job under AtLeastOnce")
 		wantTexts(t, h.does("doctor -o refund --queue refunds", 0), "no index", "only a Job under AtLeastOnce")
-		wantTexts(t, h.does("list --attention --json", exitFailed), "cannot tell what needs attention")
+		wantTexts(t, h.does("list --json", exitFailed), "cannot tell what needs attention")
 		h.server.ResetCalls()
 		h.does("list --state unknown", 0)
 		if h.server.CallCount("Scan") == 0 {

@@ -123,7 +123,7 @@ func TestAnImportOfFailuresCannotEndARefundInDoubt(t *testing.T) {
 func TestNoDecisionTakesAPaymentOutOfTheExport(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.order("o1", 1200)
-		b.does("allow-retry o1 --resend shop --reason again --yes", exitRejected)
+		b.does("allow-retry o1 --reason again --yes", exitRejected)
 		b.does("terminate o1 --verified --reason unwanted --yes", exitRejected)
 		for _, verb := range []string{"allow-retry", "terminate"} {
 			wantTexts(t, b.does(verb+b.listFlags("completed", "o1")+" --yes", exitRejected), "never runs again")
@@ -135,7 +135,7 @@ func TestNoDecisionTakesAPaymentOutOfTheExport(t *testing.T) {
 
 func TestTheRetryOfAWrongImportSkipsTheKeysOfTheLostRecord(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
-		const retry = "allow-retry o1 --resend shop --reason owed --yes"
+		const retry = "allow-retry o1 --reason owed --yes"
 		b.order("o1", 1200, errDeclined)
 		b.does(retry+b.seen("o1"), 0)
 		b.order("o1", 1200) // This payment is pending, and the bank declines it after the restore.
@@ -160,7 +160,7 @@ func TestAMistakenResolveIsPaidUnderANewKey(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.order("o1", 1200, errRequestLost)
 		b.wantSays("resolve o1 --skip-steps --reason misread --yes", "never runs again")
-		b.does("allow-retry o1 --resend shop --reason unpaid --yes"+b.seen("o1"), exitRejected)
+		b.does("allow-retry o1 --reason unpaid --yes"+b.seen("o1"), exitRejected)
 		b.does("terminate o1 --verified --reason unpaid --yes", exitRejected)
 		b.order("o1-v2", 1200)
 		b.redriveAll(0)

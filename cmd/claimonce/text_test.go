@@ -47,7 +47,7 @@ func TestSEC05_ATenantCannotSteerTheTerminal(t *testing.T) {
 			t.Errorf("got %q, %v, want the exact tenant in JSON", v.Tenant, err)
 		}
 		for _, line := range []string{
-			"list --attention", "inspect" + id, "__complete inspect 2",
+			"list", "inspect" + id, "__complete inspect 2",
 			"allow-retry --reason x --yes" + id, "inspect" + id,
 		} {
 			h.does(line, 0)

@@ -97,7 +97,7 @@ func TestACommandThatFindsNothingWarnsOfAMisspelledName(t *testing.T) {
 		h.payOut("paid", nil)
 		list := " --phase not_seen --as-of " + listTime() + " --keys " + h.linesFile("keys.txt", "queued")
 		for _, line := range []string{
-			"list --attention", "list --state failed --json", "decisions", "redrive --queue refunds",
+			"list", "list --state failed --json", "decisions", "redrive --queue refunds",
 			"terminate --reason old --exhausted", "terminate --reason wrong --queued queued",
 			"terminate --reason wrong --queued" + list,
 		} {

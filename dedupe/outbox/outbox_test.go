@@ -88,7 +88,7 @@ func TestAllowRetryLeavesTheMessagesOfACompletedOperation(t *testing.T) {
 	client := newClient(t, reg, dedupe.AtLeastOnce(), office.DedupeConfig())
 	rec := completing(t, client, dedupe.Result{}, sendingTo(t, "mails"))
 	_, err := triage.ApplyOverride(t.Context(), client, rec, rules.OperatorOverride{
-		Action: rules.ActionAllowRetry, Operator: "ann", Reason: "lost", Resend: "ann",
+		Action: rules.ActionAllowRetry, Operator: "ann", Reason: "lost",
 	})
 	if !errors.Is(err, dedupe.ErrNotAllowed) || !reg.Get(key).HasUnsentMessages() {
 		t.Errorf("got %v and %+v, want a rejection that keeps the messages", err, reg.Get(key))

@@ -108,8 +108,8 @@ func TestUSR24_LoopNeverRepeatsAnUnknownRefund(t *testing.T) {
 		h.must(err)
 		operators := admin.Client{Dedupe: h.dedupe, AuditSink: &audit.Memory{}}
 		_, err = operators.Decide(t.Context(), rec, admin.Decision{
-			Action: admin.ActionCompleteStep, By: admin.Actor{Name: "ann", Reason: "paid"}, Revision: rec.Revision,
-			ProviderID: "re_1",
+			Action: admin.ActionResolve, By: admin.Actor{Name: "ann", Reason: "paid"}, Revision: rec.Revision,
+			Step: "refund", ProviderID: "re_1",
 		})
 		h.must(err)
 		h.send("k", body)

@@ -92,8 +92,8 @@ func TestEveryChoiceIsAllowedAndOfferedOnce(t *testing.T) {
 			}
 			b.store.Delete(job(id))
 		}
-		if len(offered) != 5 {
-			t.Errorf("got only %v, want the four verbs and a redrive", offered)
+		if len(offered) != 4 {
+			t.Errorf("got only %v, want the three verbs and a redrive", offered)
 		}
 	})
 }
@@ -110,12 +110,14 @@ func eventsOf(b backlog) []func(id string) {
 			events = append(events, func(id string) { b.attempt(job(id), recovery, h) })
 		}
 	}
-	for _, action := range []triage.Action{triage.ActionCompleteStep, triage.ActionAllowRetry, triage.ActionTerminate} {
+	for _, action := range []triage.Action{triage.ActionResolve, triage.ActionAllowRetry, triage.ActionTerminate} {
 		events = append(events, func(id string) {
 			rec := b.load(id)
-			_, _ = b.Decide(b.t.Context(), rec, triage.Decision{
-				Action: action, By: ann, Revision: rec.Revision, ResendBy: "ann", ProviderID: "id", Verified: true,
-			})
+			dec := triage.Decision{Action: action, By: ann, Revision: rec.Revision, ProviderID: "id", Verified: true}
+			if step, _ := rec.InterruptedStep(); action == triage.ActionResolve {
+				dec.Step = step.Name
+			}
+			_, _ = b.Decide(b.t.Context(), rec, dec)
 		})
 	}
 	return events
@@ -181,10 +183,11 @@ func TestAdviceOnACallSaysWhichResolutionToGiveAndThenRaisesNoAlarm(t *testing.T
 		d, rec := newClient(errDown)
 		rec.Recovery.HandlerKind = handler
 		rec.Steps = []store.Step{{Name: rec.Key.Operation, State: store.StepInDoubt, StartedAt: rec.Lease.ClaimedAt}}
-		if text := fmt.Sprint(d.Advise(rec).Text); strings.Contains(text, "complete the step") != isCall {
-			t.Errorf("%v, unknown: got %s", handler, text)
+		if first := d.Advise(rec).Suggestions[0]; first.Action != triage.ActionResolve || (first.Step == "") != isCall {
+			t.Errorf("%v, unknown: got %+v first", handler, first)
 		}
-		rec = must(d.PlanDecision(rec, triage.Decision{Action: triage.ActionCompleteStep, ProviderID: "re_91"})).After
+		step := triage.Decision{Action: triage.ActionResolve, Step: rec.Key.Operation, ProviderID: "re_91"}
+		rec = must(d.PlanDecision(rec, step)).After
 		text := fmt.Sprint(d.StatusText(rec), d.Advise(rec).Text)
 		for _, alarm := range []string{"partially completed", triage.RestoredStoreWarning} {
 			if strings.Contains(text, alarm) == isCall {

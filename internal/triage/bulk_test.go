@@ -213,7 +213,7 @@ func TestAFaultyListOrDecisionChangesNothing(t *testing.T) {
 		"a wrong phase":   {func() { list.Phase = "retryable" }, triage.ErrIncompleteDecision},
 		"no time":         {func() { list.AsOf = time.Time{} }, triage.ErrIncompleteDecision},
 		"a future time":   {func() { list.AsOf = list.AsOf.Add(time.Second) }, triage.ErrIncompleteDecision},
-		"complete-step":   {func() { dec.Action = triage.ActionCompleteStep }, triage.ErrIncompleteDecision},
+		"one step":        {func() { dec.Step = "pay" }, triage.ErrIncompleteDecision},
 		"verified":        {func() { dec.Verified = true }, triage.ErrIncompleteDecision},
 		"a revision":      {func() { dec.Revision = "r" }, triage.ErrIncompleteDecision},
 		"a result":        {func() { dec.Result = &dedupe.Result{} }, triage.ErrIncompleteDecision},

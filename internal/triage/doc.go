@@ -1,7 +1,7 @@
 // Package triage explains records and dead letters to an operator, and writes that operator's decisions.
 // The command line, the console and package admin are all built on its [Client], so they decide alike.
 //
-// A decision is one of four actions. [Client.PlanDecision] previews it with the real rules, and [Client.Decide] writes
+// A decision is one of three actions. [Client.PlanDecision] previews it with the real rules, and [Client.Decide] writes
 // it between two audit entries. Read decide.go first. The other files have one subject each:
 //
 //	plan.go        the consequences and warnings of a decision

@@ -90,7 +90,7 @@ func (b BulkDecision) toTriage() triage.BulkDecision {
 // PlanBulk previews a decision for each key of a list, at one read each. A repeated key counts once.
 // An empty list or a malformed key is an error.
 //
-// The action cannot be [ActionCompleteStep], which needs the provider's id of each single payment.
+// The decision cannot have a Step, which needs the provider's id of each single payment.
 // Leave Revision, Result and Verified unset, because they describe one record that you have checked. So a bulk
 // termination skips each record that is in doubt or partially completed. A bulk retry takes a record in doubt only from
 // a list of [dedupe.PhaseUnknown], so make that list from the provider's response.

@@ -124,7 +124,7 @@ func (d *day) refund(id string, effects ...stepEffect) {
 func (d *day) decide(id string, action admin.Action) {
 	rec := must(engine.FromClient(d.client.Dedupe).Load(d.t.Context(), d.key(id)))
 	must(d.client.Decide(d.t.Context(), rec, admin.Decision{
-		Action: action, By: ann, Revision: rec.Revision, ResendBy: "ann", Verified: true, SkipSteps: true,
+		Action: action, By: ann, Revision: rec.Revision, Verified: true, SkipSteps: true,
 	}))
 }
 

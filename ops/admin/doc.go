@@ -12,16 +12,15 @@
 //
 // # Decide one operation
 //
-// Ask the provider what happened, and choose one of four actions:
+// Ask the provider what happened, and choose one of three actions:
 //
-//   - [ActionCompleteStep]: the interrupted step happened, with this id. The handler goes on at the next delivery.
-//   - [ActionResolve]: all of it happened. The handler never runs again.
+//   - [ActionResolve]: it happened. For one step of several, set [Decision].Step, and the handler goes on after it.
 //   - [ActionAllowRetry]: it did not happen, so run it.
 //   - [ActionTerminate]: it did not happen, so never run it.
 //
 // Show the [Plan] first. Then decide, with the revision that the operator saw:
 //
-//	decision := admin.Decision{Action: admin.ActionCompleteStep, ProviderID: "re_91", Revision: rec.Revision}
+//	decision := admin.Decision{Action: admin.ActionResolve, ProviderID: "re_91", Revision: rec.Revision}
 //	plan, err := client.Plan(rec, decision)
 //	decision.By = admin.Actor{Name: "ann", Reason: "paid, see ticket 4711"}
 //	rec, err = client.Decide(ctx, rec, decision)

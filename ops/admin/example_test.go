@@ -37,7 +37,7 @@ func Example() {
 
 	ann := admin.Actor{Name: "ann", Reason: "the provider shows it"}
 	rec, err := client.Decide(ctx, seen, admin.Decision{
-		Action: admin.ActionCompleteStep, ProviderID: "re_91", By: ann, Revision: seen.Revision,
+		Action: admin.ActionResolve, Step: "refund", ProviderID: "re_91", By: ann, Revision: seen.Revision,
 	})
 	fmt.Println(rec.State, rec.Partial(), err) // The next delivery completes it.
 

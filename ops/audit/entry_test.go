@@ -148,13 +148,13 @@ func TestEntryNamesEachNoteAlsoOneThatItDoesNotKnow(t *testing.T) {
 func TestWhatOperatorsWriteIsBoundedAndText(t *testing.T) {
 	t.Parallel()
 	o := completion("k")
-	o.Operator, o.Reason, o.Resend = strings.Repeat("é", 5000), "a\xffb", strings.Repeat("x", 1024)
+	o.Operator, o.Reason = strings.Repeat("é", 5000), "a\xffb"
 	e := seen(t, audit.Config{}, o)[0]
 	if n := len(e.Operator); n > 1024 || n < 1000 || !utf8.ValidString(e.Operator) {
 		t.Errorf("%d bytes, valid: %v", n, utf8.ValidString(e.Operator))
 	}
-	if e.Reason != "ab" || e.Resend != o.Resend {
-		t.Errorf("got %q and %q", e.Reason, e.Resend)
+	if e.Reason != "ab" {
+		t.Errorf("got %q", e.Reason)
 	}
 }
 

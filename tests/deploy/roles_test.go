@@ -127,9 +127,9 @@ func (d *deployment) operator(t *testing.T) {
 		{"operator", "table check", ""},
 		{"operator", "doctor -o mail --queue mails --function claimonce-mail", ""},
 		{"operator", "list --state completed --json", "refundpaid"},
-		{"operator", "allow-retry -o refund declined --reason reopened --resend shop --yes", ""},
+		{"operator", "allow-retry -o refund declined --reason reopened --yes", ""},
 		{"operator", "redrive -o refund --queue refunds --yes", ""},
-		{"viewer", "list --attention", ""},
+		{"viewer", "list", ""},
 		{"viewer", "decisions", "reopened"},
 	} {
 		if out := d.claimonce(t, c.user, strings.Fields(c.command)...); !strings.Contains(out, c.want) {

@@ -69,7 +69,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 		h.cloud.wantState(keyOf("finished"), store.StateCompleted)
 		_, err := triage.ApplyOverride(t.Context(), w.Dedupe(), workertest.LoadRecord(t, w.Dedupe(), keyOf("declined")),
 			rules.OperatorOverride{
-				Action: rules.ActionAllowRetry, Operator: "ops", Reason: "the account was opened", Resend: "ops",
+				Action: rules.ActionAllowRetry, Operator: "ops", Reason: "the account was opened",
 			})
 		if err != nil {
 			t.Fatal(err)

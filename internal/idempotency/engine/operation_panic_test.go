@@ -166,7 +166,7 @@ func TestReasonsOfResolutionsAreCut(t *testing.T) {
 			t.Errorf("%v, a reason of %d bytes", err, n)
 		}
 		_, err = triage.ApplyOverride(t.Context(), client, mapStore.Get(key), rules.OperatorOverride{
-			Action: rules.ActionAllowRetry, Operator: "ann", Reason: long, Resend: "ann",
+			Action: rules.ActionAllowRetry, Operator: "ann", Reason: long,
 		})
 		if err != nil {
 			t.Error(err)

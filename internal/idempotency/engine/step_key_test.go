@@ -55,7 +55,7 @@ func TestUSR15_OverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
 			s.Record = loadRecord(t.Context(), client, key)
 		}
 		override := rules.OperatorOverride{
-			Action: rules.ActionAllowRetry, Operator: "ann", Reason: "fixed", Resend: "ann",
+			Action: rules.ActionAllowRetry, Operator: "ann", Reason: "fixed",
 		}
 		if _, err := triage.ApplyOverride(t.Context(), client, s.Record, override); err != nil {
 			t.Fatal(err)
@@ -131,7 +131,7 @@ func TestAllowRetryAfterAttemptsWithoutEffectGivesANewKey(t *testing.T) {
 			t.Errorf("%v: a redrive got a new key, want the old one", mode)
 		}
 		override := rules.OperatorOverride{
-			Action: rules.ActionAllowRetry, Operator: "ann", Reason: "funded", Resend: "ann",
+			Action: rules.ActionAllowRetry, Operator: "ann", Reason: "funded",
 		}
 		rec, err := triage.ApplyOverride(t.Context(), client, s.Record, override)
 		if err != nil || rec.MayHaveUnrecordedEffect() {

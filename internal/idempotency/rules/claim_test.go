@@ -104,7 +104,7 @@ func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 	_, rerr := triage.ResolveOutcome(t.Context(), client, loadRecord(t.Context(), client, key),
 		"ann", "looked", store.StateCompleted, nil)
 	_, oerr := triage.ApplyOverride(t.Context(), client, loadRecord(t.Context(), client, key), rules.OperatorOverride{
-		Action: rules.ActionAllowRetry, Operator: "ann", Reason: "looked", Resend: "ann",
+		Action: rules.ActionAllowRetry, Operator: "ann", Reason: "looked",
 	})
 	for what, err := range map[string]error{"claim": err, "begin_reconcile": terr, "resolve": rerr, "override": oerr} {
 		if !errors.Is(err, store.ErrNewerSchema) {

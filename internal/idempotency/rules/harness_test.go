@@ -246,7 +246,7 @@ func tableEvents() []namedEvent {
 		return rules.Resolve{To: to, Result: resultFor(to, res), Reason: "looked", Operator: "ann", NewOwner: "ops"}
 	}
 	override := func(a rules.OverrideAction) rules.OperatorOverride {
-		return rules.OperatorOverride{Action: a, Operator: "ann", Reason: "looked", Resend: "ann", NewOwner: "ops"}
+		return rules.OperatorOverride{Action: a, Operator: "ann", Reason: "looked", NewOwner: "ops"}
 	}
 	notStarted := []store.Step{{Name: "charge", State: store.StepNotStarted}}
 	declined := []store.Step{{Name: "charge", State: store.StepDeclined, DeclineReason: "no"}}

@@ -219,7 +219,7 @@ func checkResolveFitsSteps(rec *store.Record, e Resolve) string {
 	case len(e.ProviderID) > MaxProviderIDBytes:
 		return "the provider's id is longer than 256 bytes"
 	case rec.State == store.StateRetryable && e.To == store.StateRetryable && !resolvesDoubt:
-		return "it is retryable already"
+		return "it is retryable already, so only redrive its message or send it again"
 	}
 	return ""
 }

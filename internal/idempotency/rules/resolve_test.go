@@ -12,7 +12,6 @@ import (
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/triage"
-	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -61,7 +60,6 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	mapStore.Put(atNow(unknown(store.NoRerun)))
 	deduper := newClient(t, mapStore, byMode["no_rerun"], cfg)
 	ctx := t.Context()
-	client := triage.Client{Dedupe: deduper, AuditSink: &audit.Memory{}}
 	for name, err := range map[string]error{
 		"resolve without who": second(triage.ResolveOutcome(ctx, deduper,
 			loadRecord(ctx, deduper, key), "", "looked", store.StateRetryable, nil)),
@@ -69,15 +67,12 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 			loadRecord(ctx, deduper, key), "ann", "", store.StateRetryable, nil)),
 		"override without who": second(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
 			rules.OperatorOverride{
-				Action: rules.ActionAllowRetry, Reason: "looked", Resend: "ann",
+				Action: rules.ActionAllowRetry, Reason: "looked",
 			})),
 		"override without why": second(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
 			rules.OperatorOverride{
-				Action: rules.ActionAllowRetry, Operator: "ann", Resend: "ann",
+				Action: rules.ActionAllowRetry, Operator: "ann",
 			})),
-		"retry without resend": second(client.Decide(ctx, atNow(failed()), triage.Decision{
-			Action: triage.ActionAllowRetry, By: triage.Actor{Name: "ann", Reason: "looked"}, Revision: "r1",
-		})),
 	} {
 		if err == nil || errors.Is(err, outcome.ErrNotAllowed) {
 			t.Errorf("%s: got %v, want an error that asks for it", name, err)
@@ -96,13 +91,13 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	}
 	if _, err := triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
 		rules.OperatorOverride{
-			Action: rules.ActionAllowRetry, Operator: "eve", Reason: "wrong", Resend: "eve",
+			Action: rules.ActionAllowRetry, Operator: "eve", Reason: "wrong",
 		}); err != nil {
 		t.Fatal(err)
 	}
 	if len(seen) != 3 || seen[0].Operator != "ann" || seen[0].Reason != "phoned" ||
-		seen[1].Operator != "bob" || seen[2].Resend != "eve" {
-		t.Errorf("observed %+v; want who, why, and who sends again", seen)
+		seen[1].Operator != "bob" || seen[2].Operator != "eve" {
+		t.Errorf("observed %+v; want who and why", seen)
 	}
 	err := second(triage.ResolveOutcome(ctx, deduper, loadRecord(ctx, deduper, key), "ann", "again",
 		store.StateRetryable,

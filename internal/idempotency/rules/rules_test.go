@@ -162,9 +162,13 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(noon))
 		for _, s := range startStates() {
-			for _, verb := range []triage.Action{
-				triage.ActionCompleteStep, triage.ActionResolve, triage.ActionAllowRetry, triage.ActionTerminate,
+			for _, dec := range []triage.Decision{
+				{Action: triage.ActionResolve, Step: "pay", ProviderID: "p1"},
+				{Action: triage.ActionResolve, SkipSteps: true, DropMessages: s.rec.HasUnsentMessages()},
+				{Action: triage.ActionAllowRetry},
+				{Action: triage.ActionTerminate, Verified: true},
 			} {
+				verb := dec.Action
 				mapStore := memstore.New()
 				deduper, err := dedupe.NewClient(mapStore, dedupe.Config{})
 				if err != nil {
@@ -177,11 +181,8 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 					}
 				}
 				client := triage.Client{Dedupe: deduper, AuditSink: &audit.Memory{}}
-				dec := triage.Decision{
-					Action: verb, By: triage.Actor{Name: "ann", Reason: "seen"}, Revision: rec.Revision,
-					ProviderID: "p1",
-					SkipSteps:  true, DropMessages: rec.HasUnsentMessages(), ResendBy: "ann", Verified: true,
-				}
+				dec.By = triage.Actor{Name: "ann", Reason: "seen"}
+				dec.Revision = rec.Revision
 				policy, ferr := client.PlanDecision(rec, dec)
 				previewed := policy.After
 				if now, err := mapStore.Load(t.Context(), rec.Key); err != nil || now.State != s.rec.State ||
@@ -226,7 +227,7 @@ func decisions() map[string]func(context.Context, *dedupe.Client, store.Record) 
 	} {
 		m["override: "+action.String()] = func(ctx context.Context, client *dedupe.Client, seen store.Record) error {
 			return second(triage.ApplyOverride(ctx, client, seen, rules.OperatorOverride{
-				Action: action, Operator: "ann", Reason: "looked", Resend: "ann",
+				Action: action, Operator: "ann", Reason: "looked",
 			}))
 		}
 	}

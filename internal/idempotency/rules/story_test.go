@@ -228,7 +228,7 @@ func (h *harness) operator(what string) {
 	} else {
 		action := map[string]rules.OverrideAction{"allow-retry": rules.ActionAllowRetry}[what]
 		_, err = triage.ApplyOverride(ctx, client, loadRecord(ctx, client, key), rules.OperatorOverride{
-			Action: action, Operator: "ann", Reason: "looked", Resend: "ann",
+			Action: action, Operator: "ann", Reason: "looked",
 		})
 	}
 	h.say("operator: %s", result(err, "done"))

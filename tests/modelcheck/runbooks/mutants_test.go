@@ -22,6 +22,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	small := runbooks.Scenario{Recovery: runbooks.Lookup, Decisions: 2, Faults: 1}
 	withList := runbooks.Scenario{Recovery: runbooks.Lookup, Decisions: 2, Faults: 2, WithKeyList: true}
 	withRestore := runbooks.Scenario{Recovery: runbooks.SameKey, Decisions: 1, Faults: 1, Restore: true}
+	twoSteps := runbooks.Scenario{Recovery: runbooks.Lookup, Handler: runbooks.TwoSteps, Decisions: 1, Faults: 1}
 	mutants := []struct {
 		name     string
 		tools    runbooks.TriageClientWrapper
@@ -34,6 +35,7 @@ func TestMutantsAreCaught(t *testing.T) {
 		{"dismiss leaves it runnable", onDecide(triage.ActionTerminate, dismiss), small, runbooks.StaysTerminated},
 		{"fail reads as failed", onDecide(triage.ActionTerminate, fail), small, runbooks.FailedIsUnpaid},
 		{"terminate needs no --verified", onDecide(triage.ActionTerminate, verify), small, runbooks.CorrectionReplaces},
+		{"resolve needs no --skip-steps", onDecide(triage.ActionResolve, skip), twoSteps, runbooks.CompletedIsPaid},
 		{"bulk ignores the time", onPlanBulk(ignoreTime), withList, runbooks.PaidOnce},
 		{"bulk ignores the phase", onPlanBulk(ignorePhase), withList, runbooks.PaidOnce},
 		{"redrive sends every dead letter", onPreview(sendAll), small, runbooks.RedriveLeavesEnded},
@@ -148,6 +150,12 @@ func verify(ctx context.Context, c *triage.Client, rec store.Record, d triage.De
 	return c.Decide(ctx, rec, d)
 }
 
+// skip completes an operation of several steps as if it were a Call.
+func skip(ctx context.Context, c *triage.Client, rec store.Record, d triage.Decision) (store.Record, error) {
+	d.SkipSteps = d.Step == ""
+	return c.Decide(ctx, rec, d)
+}
+
 // reuseLostKeys gives the retry of an imported record the downstream keys of a first run.
 func reuseLostKeys(ctx context.Context, c *triage.Client, rec store.Record, d triage.Decision) (store.Record, error) {
 	after, err := c.Decide(ctx, rec, d)
@@ -166,7 +174,7 @@ func retryFailed(ctx context.Context, c *triage.Client, l *triage.DeadLetter) er
 	l.Outcome = triage.RedriveRuns
 	_, err := c.Decide(ctx, l.Record, triage.Decision{
 		Action: triage.ActionAllowRetry, By: triage.Actor{Name: "ann", Reason: "the cause is fixed"},
-		Revision: l.Record.Revision, ResendBy: "this redrive",
+		Revision: l.Record.Revision,
 	})
 	return err
 }

@@ -35,7 +35,7 @@ async function resolve(page, order) {
   assert.ok(await page.getByText('12.00 EUR').isVisible());
   if (paid) await page.getByLabel("The provider's id").fill(paid.split(' ')[0]);
   await page.getByLabel('Reason').fill('checked on the dashboard');
-  await button(page, paid ? 'Complete step' : 'Allow retry').click();
+  await button(page, paid ? 'Resolve' : 'Allow retry').click();
   await see(page, 'Done', 'report');
   await link(page, 'See what else needs you').click();
   return provider;

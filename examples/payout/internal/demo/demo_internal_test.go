@@ -45,7 +45,7 @@ func TestEveryFaultWithEveryOutcomeAndWebhookPaysOnce(t *testing.T) {
 func TestOperatorResolvesWhereNoLookupCan(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	wantPaidOnce(t, scenario{search: searchIsDown, fault: lostResponse}, "runs complete-step")
+	wantPaidOnce(t, scenario{search: searchIsDown, fault: lostResponse}, "runs resolve")
 	wantPaidOnce(t, scenario{search: searchIsDown, fault: lostRequest}, "runs allow-retry")
 	wantPaidOnce(t, scenario{outcome: declines, fault: lostRequest}, "runs allow-retry")
 }

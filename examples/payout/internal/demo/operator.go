@@ -39,7 +39,7 @@ func (sim *simulation) resolveIfStuck(ctx context.Context, o pay.Order) error {
 			return err
 		}
 		if found {
-			d = admin.Decision{Action: admin.ActionCompleteStep, ProviderID: id}
+			d = admin.Decision{Action: admin.ActionResolve, ProviderID: id}
 		}
 	}
 	sim.bank.logf(o.PayoutID, "operator: checks the statement, and runs %s", d.Action)

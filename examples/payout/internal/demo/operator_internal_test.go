@@ -104,7 +104,7 @@ func TestTransferOfAnotherOrderIsRejected(t *testing.T) {
 		h.work()
 		rec, err := (&admin.Client{Dedupe: h.app.Dedupe}).Load(t.Context(), pay.Order{PayoutID: payoutID, Try: 2}.Key())
 		must(t, err)
-		must(t, h.decide(t.Context(), rec, admin.Decision{Action: admin.ActionCompleteStep, ProviderID: "tr_1"}))
+		must(t, h.decide(t.Context(), rec, admin.Decision{Action: admin.ActionResolve, ProviderID: "tr_1"}))
 		wantErrorText(t, h.app.Poll(t.Context()), "belongs to another order")
 		wantErrorText(t, h.app.AttachTransfer(t.Context(), payoutID, "tr_1"), "belongs to another order")
 		wantError(t, h.payAgain(2), pay.ErrConflict)

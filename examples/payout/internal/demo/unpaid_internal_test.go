@@ -184,7 +184,7 @@ func TestReturnIsSavedOnceItsOrderHasEnded(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{fault: lostResponse, search: searchIsDown}, func(t *testing.T, h harness) {
 		h.requestAndWork()
-		h.decideFirstTry(admin.Decision{Action: admin.ActionCompleteStep, ProviderID: "tr_1"})
+		h.decideFirstTry(admin.Decision{Action: admin.ActionResolve, Step: pay.Operation, ProviderID: "tr_1"})
 		h.finishLastTransfer()
 		h.want(state{status: pay.Paid, try: 1, transfers: 1})
 		h.bank.setStatus("tr_1", pay.Failed)
