@@ -335,9 +335,9 @@ func queryingIsDenied(d *drill) {
 func theIndexIsMissing(d *drill) {
 	d.env["CLAIMONCE_TABLE"] = "bare"
 	d.createTableWithoutIndex("bare")
-	wantTexts(d.t, d.types("table check", exitFailed), "attention")
+	wantTexts(d.t, d.types("table check", 0), "no index attention")
 	d.types("list", exitFailed)
-	d.sees("table create", "added")
+	d.sees("table create --apply", "added")
 	d.types("table check", 0)
 	d.types("list", 0)
 }
