@@ -103,7 +103,7 @@ func ExampleConsumer_Dedupe() {
 
 	key := dedupe.Key{Operation: "refund", ID: "order-17"}
 	status, err := dedupe.StatusOf[string](context.Background(), worker.Dedupe(), key)
-	fmt.Println(status.Phase, status.Value, err)
+	fmt.Println(status.State, status.Value, err)
 	// Output:
 	// acked
 	// completed re_1 <nil>

@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -122,7 +123,7 @@ func TestOutboxMessageThatCannotBeSentForADay(t *testing.T) {
 		h.WantRuns("k", 1)
 		d := h.WantDeadLetter("m-k", deadletter.OutboxUnsent)
 		n := len(h.EventsFor("m-k"))
-		if n < 24 || n > 70 || d.State != store.StateCompleted || !strings.Contains(d.RedriveAdvice, "replayed") {
+		if n < 24 || n > 70 || d.State != rules.StateCompleted || !strings.Contains(d.RedriveAdvice, "replayed") {
 			t.Errorf("%d receives and the dead letter %+v; want about 35 of them, and what to do", n, d.Settlement)
 		}
 		again := message("k", `{"amount":1}`)
@@ -189,7 +190,7 @@ func TestOutboxMessageThatIsLostIsADeadLetter(t *testing.T) {
 		h.RunWorkerFor(time.Minute)
 		h.WantRuns("k", 0)
 		d := h.WantDeadLetter("m-k", deadletter.OutboxLost)
-		if !strings.Contains(d.RedriveAdvice, "by hand") || d.State != store.StateCompleted {
+		if !strings.Contains(d.RedriveAdvice, "by hand") || d.State != rules.StateCompleted {
 			t.Errorf("dead letter %+v, want what to do", d.Settlement)
 		}
 	})

@@ -30,7 +30,7 @@ func ExampleNewClient() {
 	}
 
 	status, err := dedupe.StatusOf[string](ctx, client, key)
-	fmt.Println(status.Phase, status.Value, err)
+	fmt.Println(status.State, status.Value, err)
 	// Output:
 	// valid: true
 	// completed invoice 2026/17, attempt 1 <nil>

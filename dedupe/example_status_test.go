@@ -27,7 +27,7 @@ func refundStatus(client *dedupe.Client) http.HandlerFunc {
 		default:
 			w.Header().Set("Content-Type", "application/json")
 			_ = json.NewEncoder(w).Encode(map[string]string{
-				"phase": string(status.Phase), "amount": status.Labels["amount"], "id": status.ProviderIDs["refund"],
+				"state": string(status.State), "amount": status.Labels["amount"], "id": status.ProviderIDs["refund"],
 			})
 		}
 	}
@@ -65,7 +65,7 @@ func ExampleStatusOf() {
 		fmt.Print(response.Body)
 	}
 	// Output:
-	// {"amount":"12.00 EUR","id":"re_91","phase":"completed"}
-	// {"amount":"12.00 EUR","id":"","phase":"unknown"}
-	// {"amount":"","id":"","phase":"not_seen"}
+	// {"amount":"12.00 EUR","id":"re_91","state":"completed"}
+	// {"amount":"12.00 EUR","id":"","state":"unknown"}
+	// {"amount":"","id":"","state":"not_seen"}
 }

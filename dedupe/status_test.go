@@ -14,11 +14,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func (w *harness) wantStatus(phase dedupe.Phase, ids map[string]string) dedupe.Status[string] {
+func (w *harness) wantStatus(state dedupe.State, ids map[string]string) dedupe.Status[string] {
 	w.t.Helper()
 	got, err := dedupe.StatusOf[string](w.t.Context(), w.client, key)
-	if err != nil || got.Phase != phase || !maps.Equal(got.ProviderIDs, ids) {
-		w.t.Errorf("got %+v and the error %v, want %s with the ids %v", got, err, phase, ids)
+	if err != nil || got.State != state || !maps.Equal(got.ProviderIDs, ids) {
+		w.t.Errorf("got %+v and the error %v, want %s with the ids %v", got, err, state, ids)
 	}
 	return got
 }
@@ -27,11 +27,11 @@ func TestStatusTellsTheStoryForTheWholeWindow(t *testing.T) {
 	t.Parallel()
 	labels := map[string]string{"amount": "12 €"}
 	forEachHarness(t, func(t *testing.T, w *harness) {
-		w.wantStatus(dedupe.PhaseNotSeen, nil)
+		w.wantStatus(dedupe.StateNotSeen, nil)
 		started := time.Now()
 		w.faults["pay"] = []string{"down"}
 		_, _ = w.deliver(w.steps("reserve", "pay"), dedupe.Labels(labels))
-		got := w.wantStatus(dedupe.PhaseProcessing, map[string]string{"reserve": "id-reserve"})
+		got := w.wantStatus(dedupe.StateRetryable, map[string]string{"reserve": "id-reserve"})
 		if got.HasValue || !got.EndedAt.IsZero() {
 			t.Errorf("got %+v, want neither a value nor an end", got)
 		}
@@ -39,7 +39,7 @@ func TestStatusTellsTheStoryForTheWholeWindow(t *testing.T) {
 		ended := time.Now()
 		_, _ = w.deliver(w.steps("reserve", "pay"))
 		time.Sleep(28 * 24 * time.Hour)
-		got = w.wantStatus(dedupe.PhaseCompleted, map[string]string{"reserve": "id-reserve", "pay": "id-pay"})
+		got = w.wantStatus(dedupe.StateCompleted, map[string]string{"reserve": "id-reserve", "pay": "id-pay"})
 		if !got.HasValue || got.Value != "id-reserve id-pay" || !maps.Equal(got.Labels, labels) {
 			t.Errorf("got %+v, want the value and the labels", got)
 		}
@@ -48,7 +48,7 @@ func TestStatusTellsTheStoryForTheWholeWindow(t *testing.T) {
 		}
 
 		time.Sleep(2 * 24 * time.Hour)
-		w.wantStatus(dedupe.PhaseNotSeen, nil)
+		w.wantStatus(dedupe.StateNotSeen, nil)
 	})
 }
 
@@ -57,7 +57,7 @@ func TestStatusShowsDeclines(t *testing.T) {
 	want := map[string]string{"pay": dedupetest.DeclineReason}
 	forEachHarness(t, func(t *testing.T, w *harness) {
 		w.finish(dedupetest.HandlerSucceedingDespiteDecline)
-		if got := w.wantStatus(dedupe.PhaseDeclined, nil); got.Value != "unpaid" || !maps.Equal(got.Declines, want) {
+		if got := w.wantStatus(dedupe.StateDeclined, nil); got.Value != "unpaid" || !maps.Equal(got.Declines, want) {
 			t.Errorf("got %+v, want the value and the declines %v", got, want)
 		}
 	})
@@ -66,7 +66,7 @@ func TestStatusShowsDeclines(t *testing.T) {
 			_, _ = w.step(ctx, op, "reserve")
 			return dedupetest.HandlerSucceedingDespiteDecline(ctx, op)
 		})
-		got := w.wantStatus(dedupe.PhaseCompleted, map[string]string{"reserve": "id-reserve"})
+		got := w.wantStatus(dedupe.StateCompleted, map[string]string{"reserve": "id-reserve"})
 		if !maps.Equal(got.Declines, want) {
 			t.Errorf("after a completed step: got the declines %v, want %v", got.Declines, want)
 		}
@@ -81,7 +81,7 @@ func TestStatusHasNoDeclineReasonIfTheResultMustNotBeStored(t *testing.T) {
 				_, err := dedupetest.HandlerSucceedingDespiteDecline(ctx, op)
 				return dedupe.Result{Replay: store.ReplayNever}, err
 			})
-		if got := w.wantStatus(dedupe.PhaseDeclined, nil).Declines; !maps.Equal(got, map[string]string{"pay": ""}) {
+		if got := w.wantStatus(dedupe.StateDeclined, nil).Declines; !maps.Equal(got, map[string]string{"pay": ""}) {
 			t.Errorf("got the declines %v, want the step without its reason", got)
 		}
 	})
@@ -95,23 +95,23 @@ func TestStatusSaysFailedOnlyIfNothingHappened(t *testing.T) {
 		if !errors.Is(err, dedupe.ErrFailed) {
 			w.t.Errorf("Do: got %v, want a failure without an effect", err)
 		}
-		w.wantStatus(dedupe.PhaseFailed, nil)
+		w.wantStatus(dedupe.StateFailed, nil)
 	})
 	forEachHarness(t, func(_ *testing.T, w *harness) {
 		w.faults["pay"] = []string{"timeout"}
 		_, _ = w.deliver(w.steps("pay"))
-		w.wantStatus(dedupe.PhaseUnknown, nil)
+		w.wantStatus(dedupe.StateUnknown, nil)
 	})
 	forEachHarness(t, func(t *testing.T, w *harness) {
 		w.faults["pay"] = []string{"decline"}
 		_, _ = w.deliver(w.steps("reserve", "pay"))
 		reserved := map[string]string{"reserve": "id-reserve"}
-		w.wantStatus(dedupe.PhaseProcessing, reserved)
+		w.wantStatus(dedupe.StateExhausted, reserved)
 		ends := rules.Resolve{To: store.StateTerminated, Operator: "ann", Reason: "paid by cheque", NewOwner: "ann"}
 		if _, err := dedupetest.EngineOf(w.client).ApplyEvent(t.Context(), w.record(), ends); err != nil {
 			t.Fatal(err)
 		}
-		if got := w.wantStatus(dedupe.PhasePartial, reserved); got.Reason != "paid by cheque" {
+		if got := w.wantStatus(dedupe.StatePartial, reserved); got.Reason != "paid by cheque" {
 			t.Errorf("got the reason %q, want the operator's", got.Reason)
 		}
 	})
@@ -136,7 +136,7 @@ func TestTerminatedOperationNeitherRunsNorCountsAsFailed(t *testing.T) {
 				t.Errorf("after %v: got %v and %v, want a dead letter that forbids a new key",
 					faults, reply.Action, err)
 			}
-			if got := w.wantStatus(dedupe.PhaseTerminated, nil); got.Reason != "paid by check" || got.EndedAt.IsZero() {
+			if got := w.wantStatus(dedupe.StateTerminated, nil); got.Reason != "paid by check" || got.EndedAt.IsZero() {
 				t.Errorf("after %v: got %+v, want the operator's reason and an end", faults, got)
 			}
 		})
@@ -165,7 +165,7 @@ func TestFailureOfANestedOperationIsNotTheOuterOnes(t *testing.T) {
 
 func TestStatusAfterAnAllowedRetryIsDeclined(t *testing.T) {
 	t.Parallel()
-	for first, want := range map[string]dedupe.Phase{"decline": dedupe.PhaseFailed, "timeout": dedupe.PhaseUnknown} {
+	for first, want := range map[string]dedupe.State{"decline": dedupe.StateFailed, "timeout": dedupe.StateUnknown} {
 		forEachHarness(t, func(t *testing.T, w *harness) {
 			w.faults["pay"] = []string{first, "decline"}
 			_, _ = w.deliver(w.steps("pay"))
@@ -174,8 +174,8 @@ func TestStatusAfterAnAllowedRetryIsDeclined(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, err = w.deliver(w.steps("pay"))
-			if errors.Is(err, dedupe.ErrFailed) != (want == dedupe.PhaseFailed) {
-				t.Errorf("after a %s: got %v from Do, want it to agree with the phase %s", first, err, want)
+			if errors.Is(err, dedupe.ErrFailed) != (want == dedupe.StateFailed) {
+				t.Errorf("after a %s: got %v from Do, want it to agree with the state %s", first, err, want)
 			}
 			w.wantStatus(want, nil)
 		}, "AtMostOnce", "Lookup")
@@ -190,18 +190,18 @@ func TestStatusHasNoIDsOfAResultThatMustNotBeStored(t *testing.T) {
 				token, err := w.step(ctx, op, "pay")
 				return dedupe.Result{Body: []byte(token), Replay: store.ReplayNever}, err
 			})
-		if got := w.wantStatus(dedupe.PhaseCompleted, map[string]string{"pay": ""}); err != nil || got.HasValue {
+		if got := w.wantStatus(dedupe.StateCompleted, map[string]string{"pay": ""}); err != nil || got.HasValue {
 			t.Errorf("got %+v and the error %v, want no value", got, err)
 		}
 	})
 }
 
-func TestStatusKeepsThePhaseIfTheValueHasAnotherType(t *testing.T) {
+func TestStatusKeepsTheStateIfTheValueHasAnotherType(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(t *testing.T, w *harness) {
 		_, _ = w.deliver(w.steps("pay"))
 		got, err := dedupe.StatusOf[int](t.Context(), w.client, key)
-		if !errors.Is(err, dedupe.ErrNoResult) || got.Phase != dedupe.PhaseCompleted || got.HasValue {
+		if !errors.Is(err, dedupe.ErrNoResult) || got.State != dedupe.StateCompleted || got.HasValue {
 			t.Errorf("got %+v and the error %v, want done without a value, and ErrNoResult", got, err)
 		}
 		if _, err = dedupe.StatusOf[int](t.Context(), w.client, dedupe.Key{Operation: "refund"}); err == nil {
@@ -215,7 +215,7 @@ func TestStatusReadsAKeyFromABody(t *testing.T) {
 	forEachHarness(t, func(t *testing.T, w *harness) {
 		fromBody := dedupe.Key{Operation: "refund", ID: "ann@example.com,café 50%"}
 		got, err := dedupe.StatusOf[string](t.Context(), w.client, fromBody)
-		if err != nil || got.Phase != dedupe.PhaseNotSeen {
+		if err != nil || got.State != dedupe.StateNotSeen {
 			t.Errorf("got %+v and the error %v, want a look at the record", got, err)
 		}
 	})

@@ -108,12 +108,12 @@ func (b *bank) wantPaid(want ...int) {
 	}
 }
 
-// wantPhase checks what the customer's page is told.
-func (b *bank) wantPhase(id string, want dedupe.Phase) {
+// wantStatus checks what the customer's page is told.
+func (b *bank) wantStatus(id string, want dedupe.State) {
 	b.t.Helper()
 	status, err := dedupe.StatusOf[string](b.t.Context(), b.dedupeClient(dedupe.Config{}), keyOf(id))
 	consoletest.Must(b.t, err)
-	consoletest.WantEqual(b.t, "the phase of "+id, status.Phase, want)
+	consoletest.WantEqual(b.t, "the state of "+id, status.State, want)
 }
 
 // linesFile writes a file that is dated in fake time, and returns its path.

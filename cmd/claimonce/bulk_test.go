@@ -16,16 +16,16 @@ import (
 )
 
 // listFlags makes a list now, and returns the flags of a decision about it.
-func (h *harness) listFlags(phase string, ids ...string) string {
+func (h *harness) listFlags(state string, ids ...string) string {
 	asOf := listTime()
-	return " --keys " + h.linesFile("keys.txt", ids...) + " --phase " + phase + " --as-of " + asOf + " --reason listed"
+	return " --keys " + h.linesFile("keys.txt", ids...) + " --state " + state + " --as-of " + asOf + " --reason listed"
 }
 
 func TestTwoHundredRefundsRunAgainWithTwoCommands(t *testing.T) {
 	basetest.SkipIfShort(t)
 	const refunds = 200
-	for phase, response := range map[string]error{"failed": errDeclined, "unknown": errRequestLost} {
-		t.Run(phase, func(t *testing.T) {
+	for state, response := range map[string]error{"failed": errDeclined, "unknown": errRequestLost} {
+		t.Run(state, func(t *testing.T) {
 			withBank(t, func(t *testing.T, b *bank) {
 				b.env["CLAIMONCE_AUDIT_TABLE"] = "trail"
 				b.does("table create", 0)
@@ -39,21 +39,21 @@ func TestTwoHundredRefundsRunAgainWithTwoCommands(t *testing.T) {
 					}
 				}
 
-				b.wantSays("allow-retry --yes"+b.listFlags(phase, ids...), "200 to decide", "warning:", "decided: 200")
+				b.wantSays("allow-retry --yes"+b.listFlags(state, ids...), "200 to decide", "warning:", "decided: 200")
 				b.wantSays("redrive --queue refunds --yes", "redriven to refunds: 200")
 				b.drain()
 				b.wantPaid(amounts...)
 				trail := b.does("decisions", 0)
-				consoletest.WantEqual(t, "audit entries", strings.Count(trail, phase+" → retryable"), refunds)
+				consoletest.WantEqual(t, "audit entries", strings.Count(trail, state+" → retryable"), refunds)
 			})
 		})
 	}
 }
 
-// The retry leaves the record in the same phase as before, so only --as-of tells the two apart.
+// The retry leaves the record in the same state as before, so only --as-of tells the two apart.
 func TestASecondRunOfAListRetriesNothingThatHasRunSince(t *testing.T) {
 	for _, c := range []struct {
-		phase         string
+		state         string
 		first, second error
 		paid          []int
 	}{
@@ -62,11 +62,11 @@ func TestASecondRunOfAListRetriesNothingThatHasRunSince(t *testing.T) {
 	} {
 		withBank(t, func(t *testing.T, b *bank) {
 			b.order("o1", 1200, c.first)
-			retry := "allow-retry --yes" + b.listFlags(c.phase, "o1")
+			retry := "allow-retry --yes" + b.listFlags(c.state, "o1")
 			b.does(retry, 0)
 			b.does("redrive --queue refunds --yes", 0)
 			b.drain(c.second)
-			b.wantPhase("o1", dedupe.Phase(c.phase))
+			b.wantStatus("o1", dedupe.State(c.state))
 
 			wantTexts(t, b.does(retry, exitRejected), "too late for the list", "decided: 0")
 			wantTexts(t, b.does(retry+" --as-of "+listTime(), exitUsage), "--as-of is later than")
@@ -76,7 +76,7 @@ func TestASecondRunOfAListRetriesNothingThatHasRunSince(t *testing.T) {
 	}
 }
 
-func TestAListIsPreviewedAndItsOtherPhasesAreSkipped(t *testing.T) {
+func TestAListIsPreviewedAndItsOtherStatesAreSkipped(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		for _, id := range []string{"owed", "by-hand", "unlisted"} {
 			b.leave(id, true, errDeclined)
@@ -120,11 +120,11 @@ func TestABadListOrFlagChangesNothing(t *testing.T) {
 			{"--keys " + b.linesFile("header.txt", "tenant,key"), "has no keys", exitUsage},
 			{"--keys " + b.linesFile("malformed.txt", "o1", "acme,o2"), "line 2", exitFailed},
 			{"--keys " + future + " --as-of " + tomorrow.Format(time.RFC3339), "in the future", exitUsage},
-			{"--phase not_seen", "--queued", exitUsage},
+			{"--state not_seen", "--queued", exitUsage},
 			{"--as-of=", "--as-of", exitUsage},
 			{"--as-of 2000-01-01", "--as-of", exitUsage},
-			{"--phase=", "--phase", exitUsage},
-			{"--phase retryable", "processing", exitUsage},
+			{"--state=", "--state", exitUsage},
+			{"--state processing", "retryable", exitUsage},
 			{"--operation=", "--operation", exitUsage},
 			{"--reason=", "--reason", exitUsage},
 			{"--verified", "a single KEY", exitUsage},
@@ -133,7 +133,7 @@ func TestABadListOrFlagChangesNothing(t *testing.T) {
 		} {
 			wantTexts(t, b.does(terminate+c.flags, c.code), c.says)
 		}
-		wantTexts(t, b.does("terminate o1 --phase unknown --reason x --yes", exitUsage), "--phase needs --keys")
+		wantTexts(t, b.does("terminate o1 --state unknown --reason x --yes", exitUsage), "--state needs --keys")
 		consoletest.WantEqual(t, "the table", b.standing(), before)
 		b.does(terminate, 0)
 		b.wantState(keyOf("o1"), store.StateTerminated)

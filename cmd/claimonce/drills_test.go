@@ -65,7 +65,9 @@ func (d *drill) wantNo(out, text string) {
 
 // claims leaves an operation in progress, as a worker does that dies.
 func (d *drill) claims(id string, cfg dedupe.Config) {
-	dedupetest.ClaimKey(d.t, d.dedupeClient(cfg), keyOf(id), "1")
+	client := d.dedupeClient(cfg)
+	dedupetest.ClaimKey(d.t, dedupetest.NewClient(d.t, dedupetest.EngineOf(client).Store(), dedupe.AtMostOnce(), cfg),
+		keyOf(id), "1")
 }
 
 func receivingIsDenied(d *drill) {
@@ -307,9 +309,10 @@ func theQueueWasRenamed(d *drill) {
 
 func theOldSourceLeftAClaim(d *drill) {
 	d.claims(subject, dedupe.Config{ReconcileGroup: "the queue old-refunds"})
+	d.sees("in_progress", d.own["KEY"], "old-refunds")
 	time.Sleep(10 * time.Minute)
 	d.sees("list$", "nothing found")
-	d.sees("in_progress", d.own["KEY"], "old-refunds")
+	d.sees("unknown", d.own["KEY"], "old-refunds")
 }
 
 func exhaustedJobsPileUp(d *drill) {
@@ -435,17 +438,20 @@ func aStubsOperationIsChecked(d *drill) {
 }
 
 // onlyTheOldClaimIsListed checks a list of operations that have been in progress for longer than age.
-func (d *drill) onlyTheOldClaimIsListed(age time.Duration) {
-	d.claims(subject, dedupe.Config{})
+func (d *drill) onlyTheOldClaimIsListed(age time.Duration, cfg dedupe.Config) {
+	d.claims(subject, cfg)
 	time.Sleep(2 * time.Minute)
-	d.claims("order-young", dedupe.Config{})
+	d.claims("order-young", cfg)
 	time.Sleep(age - time.Minute)
 	d.wantNo(d.sees("list", d.own["KEY"]), "order-young")
 }
 
-func aHandlerHangs(d *drill) { d.onlyTheOldClaimIsListed(time.Hour) }
+// The long lease stands in for the renewals of a hung handler.
+func aHandlerHangs(d *drill) {
+	d.onlyTheOldClaimIsListed(time.Hour, dedupe.Config{Lease: 2 * time.Hour})
+}
 
-func aWorkerDiedHoursAgo(d *drill) { d.onlyTheOldClaimIsListed(3 * time.Hour) }
+func aWorkerDiedHoursAgo(d *drill) { d.onlyTheOldClaimIsListed(3*time.Hour, dedupe.Config{}) }
 
 func aFailedJobIsRedriven(d *drill) {
 	deploy := func(result error) {

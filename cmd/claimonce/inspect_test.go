@@ -142,10 +142,15 @@ func recordNamed(name string, key dedupe.Key) store.Record {
 	switch cause {
 	case "lease expired":
 		rec.Lease.ClaimedAt, rec.Lease.LockedUntil = now.Add(-2*time.Hour), now.Add(-time.Hour)
+		rec.State = store.StateInProgress
+		if state == "retryable" {
+			rec.Recovery.Mode = store.Rerun
+		}
 	case "running again":
 		rec.Retry.Attempt, rec.Retry.FirstAttemptAt, rec.Lease.HeartbeatAt = 1, now, now
 	case "attempts exhausted":
 		rec.Attention.Reasons = store.AttentionExhausted
+		rec.State, rec.Doubt = store.StateRetryable, store.DoubtOpen
 	case "unavailable for hours":
 		rec.Attention.Reasons = store.AttentionUnavailable
 		rec.Retry = store.Retry{FirstAttemptAt: now, UnavailableSince: now.Add(-5 * time.Hour)}
@@ -156,14 +161,32 @@ func recordNamed(name string, key dedupe.Key) store.Record {
 	case "messages not sent":
 		rec.Outbox.Count = 1
 	case "last step declined":
-		rec.Steps = []store.Step{{Name: "pay", State: store.StepDeclined, StartedAt: now}}
-		rec.Attention = store.Attention{}
-	case "only enqueued":
-		rec.Role = store.RoleProduce
+		rec.Steps = []store.Step{
+			{Name: "reserve", State: store.StepCompleted, StartedAt: now},
+			{Name: "pay", State: store.StepDeclined, StartedAt: now},
+		}
 		rec.Attention = store.Attention{}
 	case "given up":
 		rec.ReasonCode = store.ReasonGivenUp
 		rec.Attention = store.Attention{}
+	}
+	return withDerivedState(rec, state)
+}
+
+// withDerivedState completes a record whose state has no stored counterpart.
+func withDerivedState(rec store.Record, state string) store.Record {
+	switch state {
+	case "exhausted":
+		rec.State, rec.Retry.ExhaustedMessageID = store.StateRetryable, "m"
+		rec.Attention = store.Attention{Reasons: store.AttentionExhausted, At: time.Now()}
+	case "declined":
+		rec.State = store.StateCompleted
+		rec.Steps = []store.Step{{Name: "pay", State: store.StepDeclined, StartedAt: time.Now()}}
+	case "enqueued":
+		rec.State, rec.Role = store.StateCompleted, store.RoleProduce
+	case "partial":
+		rec.State = store.StateTerminated
+		rec.Steps = []store.Step{{Name: "reserve", State: store.StepCompleted, StartedAt: time.Now()}}
 	}
 	return rec
 }
@@ -176,16 +199,16 @@ func TestAStateHasOneNameInTheDocsOnTheCommandLineAndInTheConsole(t *testing.T) 
 		table, err := dynamo.New(dynamodb.NewFromConfig(h.aws()), "claimonce", dynamo.Config{})
 		consoletest.Must(t, err)
 		client := triage.Client{Dedupe: h.dedupeClient(dedupe.Config{})}
-		causes, states := map[triage.WaitCause]bool{}, map[store.State]bool{}
+		causes, states := map[triage.WaitCause]bool{}, map[dedupe.State]bool{}
 		for i, row := range rows {
 			name, rec := row[1], recordNamed(row[1], keyOf(strconv.Itoa(i)))
 			_, err := table.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(time.Now()), rec)
 			consoletest.Must(t, err)
 			cause, id := client.Advise(rec).Cause, rec.Key.StoreID()
-			causes[cause], states[rec.State] = true, true
+			causes[cause], states[client.StateOf(rec)] = true, true
 			consoletest.WantEqual(t, name+" needs attention", cause.NeedsAttention(), row[2] == "yes")
 			h.wantSays("inspect "+id, "  "+name+"\n")
-			h.wantSays("list --state "+rec.State.String(), "  "+name+"  ")
+			h.wantSays("list --state "+string(client.StateOf(rec)), "  "+withCompletedSteps(name, rec)+"  ")
 			h.console("", func(b consoletest.BrowserPage) {
 				element := ">" + strings.ToUpper(name[:1]) + name[1:] + "<"
 				b.Get("operation?id=" + url.QueryEscape(id)).WantHTML(element)
@@ -195,7 +218,7 @@ func TestAStateHasOneNameInTheDocsOnTheCommandLineAndInTheConsole(t *testing.T) 
 			})
 		}
 		consoletest.WantEqual(t, "causes in docs/states.md", len(causes), int(triage.CauseNone)+1)
-		consoletest.WantEqual(t, "states in docs/states.md", len(states), int(store.StateTerminated))
+		consoletest.WantEqual(t, "states in docs/states.md", len(states), len(triage.ListableStates()))
 	})
 }
 

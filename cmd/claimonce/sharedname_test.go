@@ -99,9 +99,9 @@ func TestALetterOfASharedNameStaysOnceTheRoutesRecordExpires(t *testing.T) {
 	})
 }
 
-// produce calls SendTx, runs the worker, and returns the phase of SendTx's key. The worker claims id, as if it took its
+// produce calls SendTx, runs the worker, and returns the state of SendTx's key. The worker claims id, as if it took its
 // key from the body. So SendTx cannot see the collision.
-func (b *bank) produce(operation, id string, cents int) dedupe.Phase {
+func (b *bank) produce(operation, id string, cents int) dedupe.State {
 	b.t.Helper()
 	table, err := dynamo.New(dynamodb.NewFromConfig(b.aws()), "claimonce", dynamo.Config{})
 	consoletest.Must(b.t, err)
@@ -117,12 +117,12 @@ func (b *bank) produce(operation, id string, cents int) dedupe.Phase {
 	b.drain()
 	status, err := dedupe.StatusOf[string](b.t.Context(), client, key)
 	consoletest.Must(b.t, err)
-	return status.Phase
+	return status.State
 }
 
 func TestAProducersRecordIsNeverWorkDone(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
-		consoletest.WantEqual(t, "phase", b.produce("refund", "order-1", 1200), dedupe.PhaseEnqueued)
+		consoletest.WantEqual(t, "state", b.produce("refund", "order-1", 1200), dedupe.StateEnqueued)
 		b.wantPaid()
 		for command, want := range map[string]string{
 			"inspect order-1 -o refund -t acme": "SendTx wrote this record",
@@ -134,7 +134,7 @@ func TestAProducersRecordIsNeverWorkDone(t *testing.T) {
 			}
 		}
 		rows, _ := b.export("-o refund", "refunds.csv")
-		wantTexts(t, rows, "order-1,completed,enqueued,")
+		wantTexts(t, rows, "order-1,enqueued,")
 		wantTexts(t, b.does("inspect order-2 -o refund -t acme", exitNotFound), "still be queued or unsent")
 
 		b.post("accept-refund", "order-2", 500)

@@ -15,7 +15,7 @@ import (
 func TestNoRedrivePaysACustomerWhoHasOrderedAgain(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.order("o1", 1200, errDeclined)
-		b.wantPhase("o1", dedupe.PhaseFailed)
+		b.wantStatus("o1", dedupe.StateFailed)
 		b.order("o1-again", 1200)
 		out := b.redriveAll(exitRejected)
 		wantTexts(t, out, "requested it again", "your own database", "allow-retry --help")
@@ -37,10 +37,10 @@ func TestARefundThatIsPaidByHandIsNeitherRedrivenNorOrderedAgain(t *testing.T) {
 				b.drain()
 				wantTexts(t, b.redriveAll(exitRejected), "paid by cheque")
 				b.wantPaid()
-				b.wantPhase("o1", dedupe.PhaseTerminated)
-				b.wantSays("list --state terminated --json", `"phase":"terminated"`, `"ended_by":"ann"`)
+				b.wantStatus("o1", dedupe.StateTerminated)
+				b.wantSays("list --state terminated --json", `"state":"terminated"`, `"ended_by":"ann"`)
 				rows, _ := b.export("", "day.csv")
-				wantTexts(t, rows, "state,phase,", "o1,terminated,terminated,", "paid by cheque,ann,false,")
+				wantTexts(t, rows, "key,state,", "o1,terminated,", "paid by cheque,ann,false,")
 			})
 		})
 	}
@@ -115,7 +115,7 @@ func TestAnImportOfFailuresCannotEndARefundInDoubt(t *testing.T) {
 		b.wantSays("redrive --queue refunds", "permanent")
 		_, script, _ := b.run("import --terminated --reason restore --yes " + b.linesFile("failed.txt", "o1"))
 		wantTexts(t, b.does(nextCommand(t, "\n  "+script), exitRejected), "Ask the provider")
-		b.wantPhase("o1", dedupe.PhaseUnknown)
+		b.wantStatus("o1", dedupe.StateUnknown)
 		b.wantPaid(1200)
 	})
 }
@@ -129,7 +129,7 @@ func TestNoDecisionTakesAPaymentOutOfTheExport(t *testing.T) {
 			wantTexts(t, b.does(verb+b.listFlags("completed", "o1")+" --yes", exitRejected), "never runs again")
 		}
 		rows, _ := b.export("--result", "day.csv")
-		wantTexts(t, rows, "o1,completed,completed,", "re_1")
+		wantTexts(t, rows, "o1,completed,", "re_1")
 	})
 }
 

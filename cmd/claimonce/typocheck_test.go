@@ -95,7 +95,7 @@ func TestACommandThatFindsNothingWarnsOfAMisspelledName(t *testing.T) {
 		h.does("table create", exitOK)
 		openShop(h)
 		h.payOut("paid", nil)
-		list := " --phase not_seen --as-of " + listTime() + " --keys " + h.linesFile("keys.txt", "queued")
+		list := " --state not_seen --as-of " + listTime() + " --keys " + h.linesFile("keys.txt", "queued")
 		for _, line := range []string{
 			"list", "list --state failed --json", "decisions", "redrive --queue refunds",
 			"terminate --reason old --exhausted", "terminate --reason wrong --queued queued",

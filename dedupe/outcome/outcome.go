@@ -51,4 +51,7 @@ const (
 	// IncidentLastStepDeclined means that a handler has caught a provider's permanent rejection of a step and
 	// succeeded, with no completed step after it. So the operation counts as completed, but may not have paid.
 	IncidentLastStepDeclined
+	// IncidentOutcomeUnknown means that an operation has stopped until a lookup or an operator resolves its outcome.
+	// It is not reported for an unknown outcome that the recovery simply retries, as SameKey does.
+	IncidentOutcomeUnknown
 )

@@ -216,6 +216,6 @@ func ExampleInDoubt() {
 			return dedupe.Step(ctx, op, "capture", capture)
 		})
 	status, err := dedupe.StatusOf[string](context.Background(), client, key)
-	fmt.Println(status.Phase, err)
+	fmt.Println(status.State, err)
 	// Output: unknown <nil>
 }

@@ -326,7 +326,7 @@ func (r *testReconciler) countsFrom(first int) (c counts, next int) {
 	}
 	for _, e := range r.events[first:] {
 		switch resolved := e.Kind == reconcile.KindResolved; {
-		case resolved && e.State == store.StateCompleted:
+		case resolved && e.State == dedupe.StateCompleted:
 			c.Completed++
 		case resolved && e.Found:
 			c.Found++

@@ -24,9 +24,9 @@ var (
 )
 
 // listOf makes a list after an hour, when every lease has ended.
-func listOf(phase dedupe.Phase, ids ...string) triage.BulkKeyList {
+func listOf(state dedupe.State, ids ...string) triage.BulkKeyList {
 	time.Sleep(time.Hour)
-	list := triage.BulkKeyList{Phase: phase, AsOf: time.Now(), Step: "pay"}
+	list := triage.BulkKeyList{State: state, AsOf: time.Now(), Step: "pay"}
 	for _, id := range ids {
 		list.Keys = append(list.Keys, job(id))
 	}
@@ -64,24 +64,24 @@ func TestBulkDecidesAndAuditsEachListedKeyOnce(t *testing.T) {
 	drop.DropMessages = true
 	for name, c := range map[string]struct {
 		arrange func(backlog, string)
-		phase   dedupe.Phase
+		state   dedupe.State
 		dec     triage.Decision
 		want    store.State
 		warning string
 	}{
-		"retry failed":     {declineOne, dedupe.PhaseFailed, retryAll, store.StateRetryable, "requested it again"},
-		"retry unknown":    {backlog.timeOut, dedupe.PhaseUnknown, retryAll, store.StateRetryable, "in flight"},
-		"terminate failed": {declineOne, dedupe.PhaseFailed, terminateAll, store.StateTerminated, "requested it again"},
-		"terminate queued": {stayQueued, dedupe.PhaseNotSeen, terminateAll, store.StateTerminated, "no record"},
-		"resolve unknown":  {backlog.timeOut, dedupe.PhaseUnknown, skipSteps, store.StateCompleted, "every step"},
-		"drop messages":    {backlog.leaveUnsent, dedupe.PhaseCompleted, drop, store.StateCompleted, "unsent"},
+		"retry failed":     {declineOne, dedupe.StateFailed, retryAll, store.StateRetryable, "requested it again"},
+		"retry unknown":    {backlog.timeOut, dedupe.StateUnknown, retryAll, store.StateRetryable, "in flight"},
+		"terminate failed": {declineOne, dedupe.StateFailed, terminateAll, store.StateTerminated, "requested it again"},
+		"terminate queued": {stayQueued, dedupe.StateNotSeen, terminateAll, store.StateTerminated, "no record"},
+		"resolve unknown":  {backlog.timeOut, dedupe.StateUnknown, skipSteps, store.StateCompleted, "every step"},
+		"drop messages":    {backlog.leaveUnsent, dedupe.StateCompleted, drop, store.StateCompleted, "unsent"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withBacklog(t, func(t *testing.T, b backlog) {
 				c.arrange(b, "a")
 				c.arrange(b, "b")
 				before := b.load("a")
-				list := listOf(c.phase, "b", "a", "b")
+				list := listOf(c.state, "b", "a", "b")
 				plan := b.preview(list, c.dec)
 				if len(plan.Warnings) != 1 || !strings.Contains(plan.Warnings[0], c.warning) {
 					t.Errorf("got the warnings %q, want one with %q", plan.Warnings, c.warning)
@@ -121,53 +121,53 @@ func TestBulkSkipsARecordThatNeedsAnOperatorOfItsOwn(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		arrange func(backlog, string)
-		phase   dedupe.Phase
+		state   dedupe.State
 		dec     triage.Decision
 		why     string
 	}{
-		"terminated":         {paidByCheck, dedupe.PhaseFailed, retryAll, "is terminated, not failed"},
-		"imported as failed": {importAsTerminated, dedupe.PhaseFailed, retryAll, "is terminated, not failed"},
-		"failed":             {declineOne, dedupe.PhaseTerminated, retryAll, "is failed, not terminated"},
-		"unknown":            {backlog.timeOut, dedupe.PhaseFailed, retryAll, "is unknown, not failed"},
-		"misspelled":         {stayQueued, dedupe.PhaseFailed, terminateAll, "is not_seen, not failed"},
-		"corrupt":            {corrupt, dedupe.PhaseFailed, retryAll, "corrupt, or from a newer version"},
-		"retry completed":    {backlog.pay, dedupe.PhaseCompleted, retryAll, "never runs again"},
-		"retry crashed":      {backlog.crash, dedupe.PhaseProcessing, retryAll, "may have taken effect"},
-		"terminate crashed":  {backlog.crash, dedupe.PhaseProcessing, terminateAll, "may have taken effect"},
-		"terminate unknown":  {backlog.timeOut, dedupe.PhaseUnknown, terminateAll, "may have taken effect"},
-		"terminate partial":  {backlog.leavePartial, dedupe.PhaseProcessing, terminateAll, "partially completed"},
-		"terminate imported": {backlog.importAsDone, dedupe.PhaseCompleted, terminateAll, "imported as completed"},
-		"terminate unsent":   {backlog.leaveUnsent, dedupe.PhaseCompleted, terminateAll, "it is completed"},
-		"steps left":         {backlog.timeOut, dedupe.PhaseUnknown, resolveAll, "steps left"},
-		"unsent messages":    {backlog.leaveUnsent, dedupe.PhaseCompleted, resolveAll, "unsent messages"},
+		"terminated":         {paidByCheck, dedupe.StateFailed, retryAll, "is terminated, not failed"},
+		"imported as failed": {importAsTerminated, dedupe.StateFailed, retryAll, "is terminated, not failed"},
+		"failed":             {declineOne, dedupe.StateTerminated, retryAll, "is failed, not terminated"},
+		"unknown":            {backlog.timeOut, dedupe.StateFailed, retryAll, "is unknown, not failed"},
+		"misspelled":         {stayQueued, dedupe.StateFailed, terminateAll, "is not_seen, not failed"},
+		"corrupt":            {corrupt, dedupe.StateFailed, retryAll, "corrupt, or from a newer version"},
+		"retry completed":    {backlog.pay, dedupe.StateCompleted, retryAll, "never runs again"},
+		"retry crashed":      {backlog.crash, dedupe.StateRetryable, retryAll, "is unknown, not retryable"},
+		"terminate crashed":  {backlog.crash, dedupe.StateUnknown, terminateAll, "may have taken effect"},
+		"terminate unknown":  {backlog.timeOut, dedupe.StateUnknown, terminateAll, "may have taken effect"},
+		"terminate partial":  {backlog.leavePartial, dedupe.StateExhausted, terminateAll, "partially completed"},
+		"terminate imported": {backlog.importAsDone, dedupe.StateCompleted, terminateAll, "imported as completed"},
+		"terminate unsent":   {backlog.leaveUnsent, dedupe.StateCompleted, terminateAll, "it is completed"},
+		"steps left":         {backlog.timeOut, dedupe.StateUnknown, resolveAll, "steps left"},
+		"unsent messages":    {backlog.leaveUnsent, dedupe.StateCompleted, resolveAll, "unsent messages"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withBacklog(t, func(_ *testing.T, b backlog) {
 				c.arrange(b, "x")
-				b.wantSkipped(listOf(c.phase, "x"), c.dec, c.why)
+				b.wantSkipped(listOf(c.state, "x"), c.dec, c.why)
 			})
 		})
 	}
 }
 
-// The record is back in the list's phase, but the list says nothing about its second attempt.
+// The record is back in the list's state, but the list says nothing about its second attempt.
 func TestASecondRunOfAListRetriesNothingThatHasRunSince(t *testing.T) {
-	for phase, run := range map[dedupe.Phase]func(backlog, string){
-		dedupe.PhaseFailed: declineOne, dedupe.PhaseUnknown: backlog.timeOut,
+	for state, run := range map[dedupe.State]func(backlog, string){
+		dedupe.StateFailed: declineOne, dedupe.StateUnknown: backlog.timeOut,
 	} {
 		withBacklog(t, func(t *testing.T, b backlog) {
 			run(b, "x")
-			list := listOf(phase, "x")
+			list := listOf(state, "x")
 			plan := b.preview(list, retryAll)
 			done := b.apply(plan)
 			run(b, "x")
-			fresh := listOf(phase, "x")
+			fresh := listOf(state, "x")
 
 			b.wantSkipped(list, retryAll, "too late for the list")
 			wantBulk(t, b.apply(plan), "[] [x: it has changed since the preview]")
 			if _, err := b.DecideBulk(t.Context(), done, triage.RateAndProgressOptions{}); !errors.Is(err,
 				triage.ErrIncompleteDecision) {
-				t.Errorf("%s: applying a result: got %v, want %v", phase, err, triage.ErrIncompleteDecision)
+				t.Errorf("%s: applying a result: got %v, want %v", state, err, triage.ErrIncompleteDecision)
 			}
 			wantBulk(t, b.apply(b.preview(fresh, retryAll)), "[x] []")
 		})
@@ -189,7 +189,7 @@ func TestAListMustBeNewerThanItsRecordByTheSkewMargin(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withBacklog(t, func(t *testing.T, b backlog) {
 				c.arrange(b, "x")
-				list := listOf(dedupe.PhaseOf(b.load("x")), "x")
+				list := listOf(b.StateOf(b.load("x")), "x")
 				boundary := list.AsOf.Add(-engine.FromClient(b.Dedupe).Rules().MaxClockSkew)
 				b.edit("x", func(rec *store.Record) { c.set(rec, boundary) })
 				b.wantSkipped(list, retryAll, c.why)
@@ -209,8 +209,8 @@ func TestAFaultyListOrDecisionChangesNothing(t *testing.T) {
 	}{
 		"no keys":         {func() { list.Keys = nil }, triage.ErrIncompleteDecision},
 		"a malformed key": {func() { list.Keys = append(list.Keys, job("a\nb")) }, store.ErrMalformedKey},
-		"no phase":        {func() { list.Phase = "" }, triage.ErrIncompleteDecision},
-		"a wrong phase":   {func() { list.Phase = "retryable" }, triage.ErrIncompleteDecision},
+		"no state":        {func() { list.State = "" }, triage.ErrIncompleteDecision},
+		"a wrong state":   {func() { list.State = "processing" }, triage.ErrIncompleteDecision},
 		"no time":         {func() { list.AsOf = time.Time{} }, triage.ErrIncompleteDecision},
 		"a future time":   {func() { list.AsOf = list.AsOf.Add(time.Second) }, triage.ErrIncompleteDecision},
 		"one step":        {func() { dec.Step = "pay" }, triage.ErrIncompleteDecision},
@@ -222,7 +222,7 @@ func TestAFaultyListOrDecisionChangesNothing(t *testing.T) {
 	} {
 		withBacklog(t, func(t *testing.T, b backlog) {
 			b.decline("x")
-			list, dec = listOf(dedupe.PhaseFailed, "x"), retryAll
+			list, dec = listOf(dedupe.StateFailed, "x"), retryAll
 			c.spoil()
 			plan, planErr := b.PlanBulk(t.Context(), list, dec, triage.RateAndProgressOptions{})
 			// A careless caller ignores the first error.
@@ -238,11 +238,11 @@ func TestBulkSkipsARecordThatChangesOrExpiresAfterThePreview(t *testing.T) {
 	withBacklog(t, func(t *testing.T, b backlog) {
 		b.decline("a", "b", "old")
 		b.pay("paid")
-		plan := b.preview(listOf(dedupe.PhaseFailed, "a", "b", "paid"), retryAll)
+		plan := b.preview(listOf(dedupe.StateFailed, "a", "b", "paid"), retryAll)
 		b.insist("a", triage.ActionTerminate)
-		wantBulk(t, b.apply(plan), "[b] [paid: its phase is completed, not failed a: it has changed since the preview]")
+		wantBulk(t, b.apply(plan), "[b] [paid: its state is completed, not failed a: it has changed since the preview]")
 
-		plan = b.preview(listOf(dedupe.PhaseFailed, "old"), retryAll)
+		plan = b.preview(listOf(dedupe.StateFailed, "old"), retryAll)
 		time.Sleep(2 * rules.DefaultWindow)
 		if done := b.apply(plan); len(done.Skipped) != 1 || b.load("old").State != store.StateAbsent {
 			t.Errorf("got %+v, want the expired record skipped", done)
@@ -271,7 +271,7 @@ func TestTheSameListContinuesAnInterruptedRun(t *testing.T) {
 			all = append(all, fmt.Sprint("refund-", i))
 		}
 		b.decline(all...)
-		list, handled := listOf(dedupe.PhaseFailed, all...), 0
+		list, handled := listOf(dedupe.StateFailed, all...), 0
 		ctx, cancel := context.WithTimeout(t.Context(), 2950*time.Millisecond)
 		defer cancel()
 		opts := triage.RateAndProgressOptions{PerSecond: 10, Progress: func() { handled++ }}

@@ -2,12 +2,15 @@ package triage_test
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestOnlyAnOperationWithoutAnEffectIsAdvisedANewKey(t *testing.T) {
@@ -26,10 +29,64 @@ func TestOnlyAnOperationWithoutAnEffectIsAdvisedANewKey(t *testing.T) {
 			if !strings.Contains(text, "declined the step “pay”") || strings.Contains(text, "took effect") {
 				t.Errorf("%s: got %q, want the decline, and no claim of an effect", id, text)
 			}
-			phase := dedupe.PhaseOf(rec)
-			if strings.Contains(text, "send its request") != unpaid || (phase == dedupe.PhaseDeclined) != unpaid {
-				t.Errorf("%s: got the phase %s and %q; want declined and a new key: %v", id, phase, text, unpaid)
+			state := b.StateOf(rec)
+			if strings.Contains(text, "send its request") != unpaid || (state == dedupe.StateDeclined) != unpaid {
+				t.Errorf("%s: got the state %s and %q; want declined and a new key: %v", id, state, text, unpaid)
 			}
+		}
+	})
+}
+
+func TestListFindsEachRecordInTheStateThatItShows(t *testing.T) {
+	t.Parallel()
+	withBacklog(t, func(t *testing.T, b backlog) {
+		b.crash("crashed")
+		b.timeOut("blocked")
+		b.attempt(job("retried"), dedupe.SameKey(24*time.Hour), failsInStep(errDown))
+		b.timeOut("allowed")
+		b.insist("allowed", triage.ActionAllowRetry)
+		b.attempt(job("waiting"), dedupe.AtLeastOnce(), fails)
+		b.exhaustJobs("exhausted")
+		b.pay("paid")
+		b.attempt(job("caught"), dedupe.AtMostOnce(), dedupetest.HandlerSucceedingDespiteDecline)
+		b.pay("sent")
+		b.edit("sent", func(rec *store.Record) { rec.Role = store.RoleProduce })
+		b.decline("failed", "terminated")
+		b.insist("terminated", triage.ActionTerminate)
+		b.leavePartial("partial")
+		b.insist("partial", triage.ActionTerminate)
+		for id, lease := range map[string]time.Duration{"running": time.Hour, "dead job": 0} {
+			b.attempt(job(id), dedupe.AtLeastOnce(), fails)
+			b.edit(id, func(rec *store.Record) {
+				rec.State = store.StateInProgress
+				rec.Lease.LockedUntil = time.Now().Add(lease)
+			})
+		}
+		time.Sleep(10 * time.Minute)
+		want := map[dedupe.State][]string{
+			dedupe.StateUnknown: {"blocked", "crashed", "retried"}, dedupe.StateInProgress: {"running"},
+			dedupe.StateRetryable: {"allowed", "dead job", "waiting"}, dedupe.StateExhausted: {"exhausted"},
+			dedupe.StateCompleted: {"paid"}, dedupe.StateDeclined: {"caught"}, dedupe.StateEnqueued: {"sent"},
+			dedupe.StateFailed: {"failed"}, dedupe.StateTerminated: {"terminated"}, dedupe.StatePartial: {"partial"},
+		}
+		for _, state := range triage.ListableStates() {
+			found, _, err := b.List(t.Context(), triage.RecordFilter{State: state})
+			if got := slices.Sorted(slices.Values(ids(found))); err != nil || !slices.Equal(got, want[state]) {
+				t.Errorf("%s: got %q and %v, want %q", state, got, err, want[state])
+			}
+			for _, rec := range found {
+				status, _ := dedupe.StatusOf[any](t.Context(), b.Dedupe, rec.Key)
+				text := b.StatusText(rec)
+				if status.State != state || !strings.HasPrefix(text, triage.StateName(state)) {
+					t.Errorf("%s: got %s and the text %q, want %s", rec.Key.ID, status.State, text, state)
+				}
+			}
+		}
+		if _, _, err := b.List(t.Context(), triage.RecordFilter{State: dedupe.StateNotSeen}); err == nil {
+			t.Error("listing not_seen: got no error")
+		}
+		if text := b.Advise(b.load("retried")).Text; !slices.Contains(text, "It will be retried.") {
+			t.Errorf("got the advice %q, want it to say that the operation will be retried", text)
 		}
 	})
 }

@@ -28,10 +28,15 @@ func (c *Client) writeDecision(
 	var unaudited error
 	cfg := c.engine().Config()
 	cfg.Window = c.dedupeWindowFor(rec)
-	cfg.Observe = func(ctx context.Context, transition engine.Transition) {
-		transition.Event = action  // The rules have one event for several actions.
-		transition.Reason = reason // The engine has shortened it for the record.
-		e := audit.EntryOf(dedupe.Transition(transition))
+	cfg.Observe = func(ctx context.Context, t engine.Transition) {
+		e := audit.EntryOf(dedupe.Transition{
+			Event:  action, // The rules have one event for several actions.
+			Reason: reason, // The engine has shortened it for the record.
+
+			Key: t.Key, Fingerprint: t.Fingerprint, From: dedupe.State(t.From), To: dedupe.State(t.To),
+			Outcome: t.Outcome, Incident: t.Incident, Attempt: t.Attempt, Status: t.Status,
+			Operator: t.Operator, Err: t.Err, Steps: t.Steps,
+		})
 		addResolutionToAuditEntry(&e, rec, ev)
 		unaudited = writeOutcomeAuditEntry(ctx, c.AuditSink, e)
 	}

@@ -20,8 +20,8 @@ import (
 // old record does not show that, and its retry would pay twice.
 type KeyList struct {
 	Keys []dedupe.Key
-	// Phase is the status that you expect, such as failed or unknown. A record in any other phase is skipped.
-	Phase dedupe.Phase
+	// State is the state that you expect, such as failed or unknown. A record in any other state is skipped.
+	State dedupe.State
 	// AsOf is when the list was made. A record that has run or was decided since is skipped, so the same list never
 	// retries an operation twice. Keep the time with the list, and never replace it with the current time.
 	AsOf time.Time
@@ -93,7 +93,7 @@ func (b BulkDecision) toTriage() triage.BulkDecision {
 // The decision cannot have a Step, which needs the provider's id of each single payment.
 // Leave Revision, Result and Verified unset, because they describe one record that you have checked. So a bulk
 // termination skips each record that is in doubt or partially completed. A bulk retry takes a record in doubt only from
-// a list of [dedupe.PhaseUnknown], so make that list from the provider's response.
+// a list of [dedupe.StateUnknown], so make that list from the provider's response.
 func (c *Client) PlanBulk(ctx context.Context, list KeyList, d Decision, opts BatchOptions) (BulkDecision, error) {
 	plan, err := c.triageClient().PlanBulk(ctx, triage.BulkKeyList(list), d.toTriage(),
 		triage.RateAndProgressOptions(opts))

@@ -41,14 +41,14 @@
 // # Decide many operations
 //
 // After a bad deploy, take the keys that are still owed from your own database, or from the provider.
-// Name the phase that you expect, and the time when the list was made:
+// Name the state that you expect, and the time when the list was made:
 //
-//	list := admin.KeyList{Keys: owed, Phase: dedupe.PhaseFailed, AsOf: exportedAt}
+//	list := admin.KeyList{Keys: owed, State: dedupe.StateFailed, AsOf: exportedAt}
 //	retry := admin.Decision{Action: admin.ActionAllowRetry, By: ann}
 //	plan, err := client.PlanBulk(ctx, list, retry, admin.BatchOptions{})
 //	done, err := client.DecideBulk(ctx, plan, admin.BatchOptions{PerSecond: 50})
 //
-// Then redrive their messages. done.Skipped names each record that is in another phase, or has changed since the list
+// Then redrive their messages. done.Skipped names each record that is in another state, or has changed since the list
 // was made. So a second run of the same list retries nothing twice.
 //
 // Operations that have used all their attempts never expire, unless they are a consumer.Job under AtLeastOnce.

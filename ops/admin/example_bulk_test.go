@@ -20,7 +20,7 @@ func ExampleClient_DecideBulk() {
 	exportedAt := time.Date(2025, 6, 3, 14, 0, 0, 0, time.UTC) // Keep this time with the list.
 	deduper := clientWithFailures(owed, exportedAt.Add(-time.Hour))
 
-	list := admin.KeyList{Keys: owed, Phase: dedupe.PhaseFailed, AsOf: exportedAt}
+	list := admin.KeyList{Keys: owed, State: dedupe.StateFailed, AsOf: exportedAt}
 	retry := admin.Decision{Action: admin.ActionAllowRetry, By: admin.Actor{Name: "ann", Reason: "bad deploy"}}
 	client := &admin.Client{Dedupe: deduper, AuditSink: &audit.Memory{}}
 	for range 2 { // The second run of the list retries nothing.

@@ -42,7 +42,7 @@ func TestAllEventsAddsWhatChangesNothing(t *testing.T) {
 	down := errors.New("down")
 	still := func(event string, outcome outcome.Outcome, err error) dedupe.Transition {
 		return dedupe.Transition{
-			Event: event, From: store.StateInProgress, To: store.StateInProgress, Outcome: outcome, Err: err,
+			Event: event, From: dedupe.StateInProgress, To: dedupe.StateInProgress, Outcome: outcome, Err: err,
 		}
 	}
 	with := func(change func(*dedupe.Transition)) dedupe.Transition {
@@ -123,7 +123,7 @@ func TestEntrySaysWhyTheWriteIsOpenInOneWord(t *testing.T) {
 	}
 }
 
-func TestEntryNamesEachNoteAlsoOneThatItDoesNotKnow(t *testing.T) {
+func TestEntryNamesEachIncident(t *testing.T) {
 	t.Parallel()
 	var all outcome.Incident
 	for bit := outcome.Incident(1); bit != 0; bit <<= 1 {
@@ -131,7 +131,7 @@ func TestEntryNamesEachNoteAlsoOneThatItDoesNotKnow(t *testing.T) {
 	}
 	want := []string{
 		"lease_expired", "contradicted", "effect_by_lost_owner", "no_step", "never_redelivered", "long_outage",
-		"last_step_declined", "other",
+		"last_step_declined", "outcome_unknown",
 	}
 	for incident, want := range map[outcome.Incident][]string{
 		all: want, outcome.IncidentNeverRedelivered: {"never_redelivered"},

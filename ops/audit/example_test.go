@@ -33,7 +33,7 @@ func ExampleLog() {
 	}
 	refund(trail)
 	// Output:
-	// level=INFO msg=audit operation=refund event=claim from=absent to=in_progress outcome=claimed attempt=1
+	// level=INFO msg=audit operation=refund event=claim from=not_seen to=in_progress outcome=claimed attempt=1
 	// level=INFO msg=audit operation=refund event=complete from=in_progress to=completed outcome=applied attempt=1
 }
 
@@ -96,7 +96,7 @@ func ExampleHistory() {
 		fmt.Println(e.From, "→", e.To)
 	}
 	// Output:
-	// absent → in_progress
+	// not_seen → in_progress
 	// in_progress → completed
 }
 
@@ -162,6 +162,6 @@ func ExampleEntryOf() {
 		log.Fatal(err)
 	}
 	// Output:
-	// absent → in_progress
+	// not_seen → in_progress
 	// in_progress → completed
 }

@@ -17,15 +17,14 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/ops/audit"
-	"github.com/claimonce/claimonce/store"
 )
 
 // completion is what the client tells of an operation that has been completed.
 func completion(id string) dedupe.Transition {
 	return dedupe.Transition{
 		Key:   dedupe.Key{Tenant: "acme", Operation: "refund", ID: id},
-		Event: "complete", From: store.StateInProgress,
-		To: store.StateCompleted, Outcome: outcome.Applied, Attempt: 1,
+		Event: "complete", From: dedupe.StateInProgress,
+		To: dedupe.StateCompleted, Outcome: outcome.Applied, Attempt: 1,
 	}
 }
 

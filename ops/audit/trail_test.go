@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -84,7 +85,7 @@ func TestTrailShowsAnOperationWithoutHoleAndWithoutItsKey(t *testing.T) {
 		if err := trail.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		at, events := "absent", []string{}
+		at, events := "not_seen", []string{}
 		for _, e := range sink.entries {
 			if e.From != at {
 				t.Errorf("%s begins at %s after %s", e.Event, e.From, at)
@@ -94,6 +95,37 @@ func TestTrailShowsAnOperationWithoutHoleAndWithoutItsKey(t *testing.T) {
 		}
 		if fmt.Sprint(events) != "[claim complete]" || strings.Contains(fmt.Sprintf("%+v", sink.entries), "jane") {
 			t.Errorf("got %+v", sink.entries)
+		}
+	})
+}
+
+func TestTrailShowsEachAttemptWhileTheOutcomeIsUnknown(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		sink := &kept{}
+		trail := start(t, sink, audit.Config{})
+		client, key := newClient(t, trail), dedupe.Key{Operation: "refund", ID: "o1"}
+		for _, response := range []error{context.DeadlineExceeded, context.DeadlineExceeded, nil} {
+			_, _ = dedupe.Do(t.Context(), client, key, []byte("1"), dedupe.SameKey(24*time.Hour),
+				func(ctx context.Context, op *dedupe.Operation) (string, error) {
+					return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
+						return "re_1", response
+					})
+				})
+		}
+		if err := trail.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for _, e := range sink.entries {
+			got = append(got, fmt.Sprint(e.Event, " ", e.To, " ", e.IsOutcome(), e.Incidents))
+		}
+		want := []string{
+			"claim in_progress false []", "release unknown true []", "claim unknown false []",
+			"release unknown true []", "claim unknown false []", "complete completed true []",
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	})
 }

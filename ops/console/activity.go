@@ -11,7 +11,6 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/audit"
-	"github.com/claimonce/claimonce/store"
 )
 
 // This file builds the Activity page: a chart and a table of how recent attempts have ended. It reads the audit trail,
@@ -105,7 +104,7 @@ func (c *Console) activityRows(entries []audit.Entry) (rows []activityRow) {
 		if !seen {
 			i = len(rows)
 			places[e.KeyHash] = len(rows)
-			rows = append(rows, activityRow{Entry: e, Badge: outcomeBadge(auditEntryOutcome(e))})
+			rows = append(rows, activityRow{Entry: e, Badge: entryStateBadge(e)})
 		}
 		row := &rows[i]
 		known, _ := c.keysByHash.get(e.KeyHash) // The console caches the keys of records that it has loaded.
@@ -137,7 +136,7 @@ const (
 	chartBars      = 48
 	barSVGWidth    = 10 // the width of a bar in the SVG
 	chartTicks     = 4
-	outcomeKinds   = 6                // completed, declined, retryable, unknown, failed and terminated
+	outcomeKinds   = 8                // the most that outcomeTotalsFor returns
 	maxBarInterval = 30 * time.Minute // so the chart covers a day at most
 )
 
@@ -184,22 +183,33 @@ func chartBucketDuration(now, oldest time.Time) time.Duration {
 	return maxBarInterval
 }
 
+// outcomeTotalsFor returns the totals that the chart shows, not yet counted.
+func outcomeTotalsFor(entries []audit.Entry) (totals []outcomeTotal) {
+	add := func(s dedupe.State, description string) {
+		totals = append(totals, outcomeTotal{badge: stateBadge(s), State: string(s), Description: description})
+	}
+	addIfSeen := func(s dedupe.State, description string) {
+		if slices.ContainsFunc(entries, func(e audit.Entry) bool { return e.To == string(s) }) {
+			add(s, description)
+		}
+	}
+	add(dedupe.StateCompleted, "ran to the end")
+	add(dedupe.StateDeclined, "completed anyway")
+	add(dedupe.StateRetryable, "may run again")
+	addIfSeen(dedupe.StateExhausted, "need a redrive")
+	add(dedupe.StateUnknown, "may have taken effect")
+	add(dedupe.StateFailed, "had no effect")
+	add(dedupe.StateTerminated, "will not run")
+	addIfSeen(dedupe.StatePartial, "ended after some steps")
+	return totals
+}
+
 func newThroughputChart(r recentOutcomesSnapshot) *throughputChart {
 	if len(r.entries) == 0 {
 		return nil
 	}
 	t := &throughputChart{BarInterval: chartBucketDuration(r.At, cmp.Or(r.TruncatedBefore, r.entries[0].Time))}
-	add := func(s store.State, description string) {
-		t.Totals = append(t.Totals, outcomeTotal{badge: stateBadge(s), State: s.String(), Description: description})
-	}
-	add(store.StateCompleted, "ran to the end")
-	// A handler can complete although the provider has declined its last call. That must not look like a success.
-	t.Totals = append(t.Totals,
-		outcomeTotal{badge: outcomeBadge(outcomeDeclined), State: outcomeDeclined, Description: "completed anyway"})
-	add(store.StateRetryable, "may run again")
-	add(store.StateUnknown, "may have taken effect")
-	add(store.StateFailed, "had no effect")
-	add(store.StateTerminated, "will not run")
+	t.Totals = outcomeTotalsFor(r.entries)
 	start := chartStart(r.At, t.BarInterval)
 	var counts [chartBars][outcomeKinds]int
 	var heights [chartBars]int

@@ -168,7 +168,7 @@ func TestCaughtDeclineDoesNotLookLikeASuccess(t *testing.T) {
 			dedupetest.HandlerSucceedingDespiteDecline)
 		consoletest.Must(t, err)
 		w.OpenPage("operation?id="+url.QueryEscape(key.StoreID())).WantAbsent("took effect").
-			WantHTML("Completed, last step declined", dedupetest.DeclineReason, "Its last step was declined")
+			WantHTML(`class="badge bad">Declined<`, dedupetest.DeclineReason, "Its last step was declined")
 		w.OpenPage("activity?state=declined").WantHTML("Declined: 1", "order-99").WantAbsent("took effect")
 		w.OpenPage("activity?state=completed").WantAbsent("order-99")
 	})

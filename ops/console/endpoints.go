@@ -180,8 +180,8 @@ func serveAsset(w http.ResponseWriter, r *http.Request) {
 func parsePageTemplates() (*template.Template, error) {
 	return template.New("").Funcs(template.FuncMap{
 		"ago": formatAgo, "span": formatDuration, "number": formatNumber[int], "depth": formatNumber[int64],
-		"sentence": capitalize,
-		"state":    stateBadge, "step": stepBadge, "item": rowIDOf, "link": operationURL, "verb": actionLabel,
+		"sentence": capitalize, "completed": triage.CompletedSteps,
+		"state": planStateBadge, "step": stepBadge, "item": rowIDOf, "link": operationURL, "verb": actionLabel,
 		"since": time.Since, "until": time.Until, "took": formatElapsed, "spelled": humanizeCode,
 		"parts":   splitKeyForLineWrap,
 		"visible": escapeInvisible, "reason": engine.RedactDecodeError,

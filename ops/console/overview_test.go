@@ -166,7 +166,7 @@ func TestAnUnknownOutcomeComesBeforeAnyNumberOfOlderRecords(t *testing.T) {
 		addOlder(w, 300)
 		w.Store.Loads.Store(0)
 		w.OpenPage("").WantHTML("301 operations are waiting", "<h2>Unknown", "order-17",
-			"Retryable, attempts exhausted")
+			"Exhausted")
 		consoletest.WantEqual(t, "loads", w.Store.Loads.Load(), 100)
 		wantUntouched(t, w)
 	})
@@ -213,7 +213,7 @@ func TestUnsentMessagesAppearOnceTheRelayIsLate(t *testing.T) {
 		w.OpenPage("").WantHTML("Nothing needs you")
 		for range 2 {
 			pass(10 * time.Second)
-			w.OpenPage("").WantHTML("1 operation needs you", "Completed, messages not sent", "a relay runs", "order-17")
+			w.OpenPage("").WantHTML("1 operation needs you", "Enqueued, messages not sent", "a relay runs", "order-17")
 		}
 		consoletest.WantEqual(t, "loads", w.Store.Loads.Load(), 1)
 		wantUntouched(t, w)
@@ -234,7 +234,7 @@ func TestAProducersRecordIsNotShownAsWorkDone(t *testing.T) {
 		w.EditRecord("produced", func(r *store.Record) {
 			r.Outbox.SentAt, r.Attention.At = time.Now(), time.Time{}
 		})
-		w.OpenPage(operation("produced")).WantHTML("only enqueued", "does not say whether a worker has run them").
+		w.OpenPage(operation("produced")).WantHTML(">Enqueued<", "does not say whether a worker has run them").
 			WantAbsent("It took effect").WantAbsent("A worker claimed it")
 	})
 }
@@ -246,7 +246,7 @@ func TestABacklogOfUnsentMessagesDoesNotHideAnUnknownOutcome(t *testing.T) {
 		}
 		pass(time.Hour)
 		w.EditRecord("order-17", func(r *store.Record) { r.Attention.At = time.Now() })
-		w.OpenPage("").WantHTML("At least", "waited 60 min", "<h2>Unknown", "order-17", "Completed, messages not sent").
+		w.OpenPage("").WantHTML("At least", "waited 60 min", "<h2>Unknown", "order-17", "Enqueued, messages not sent").
 			WantAbsent("5,001")
 	})
 }

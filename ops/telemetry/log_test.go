@@ -45,7 +45,7 @@ func TestOneEventForEachTransition(t *testing.T) {
 				t.Errorf("no trace or tenant in %s", line)
 			}
 		}
-		want := "claim: absent → in_progress\ncomplete: in_progress → completed\nclaim: completed → completed\n"
+		want := "claim: not_seen → in_progress\ncomplete: in_progress → completed\nclaim: completed → completed\n"
 		if said != want {
 			t.Errorf("got\n%swant\n%s", said, want)
 		}

@@ -24,7 +24,6 @@ import (
 	"github.com/claimonce/claimonce/ops/telemetry"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
-	"github.com/claimonce/claimonce/store"
 )
 
 func done(context.Context, *dedupe.Operation, refund) (string, error) { return "done", nil }
@@ -179,7 +178,7 @@ func TestCountingAllocatesLittle(t *testing.T) {
 		Key: key, MessageID: "m", Disposition: queue.Acked, Outcome: outcome.Claimed, Ran: true,
 	}
 	decision := dedupe.Transition{
-		Key: key, Event: "claim", To: store.StateInProgress,
+		Key: key, Event: "claim", To: dedupe.StateInProgress,
 		Outcome: outcome.Claimed, StoreTime: time.Millisecond,
 	}
 	ctx := t.Context()

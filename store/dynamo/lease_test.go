@@ -104,7 +104,7 @@ func acceptedCompletion(o dedupe.Transition) bool {
 }
 
 func takeover(o dedupe.Transition) bool {
-	return o.Event == "claim" && o.Outcome == outcome.Claimed && o.From == store.StateInProgress
+	return o.Event == "claim" && o.Outcome == outcome.Claimed && o.From == dedupe.StateInProgress
 }
 
 func effectByLostOwner(o dedupe.Transition) bool {

@@ -46,6 +46,10 @@ func (r *workerReports) parseLine(line string) {
 		r.unknown[id] = unknownOutcomeHistory{append(d.history, "unknown by "+what), ""}
 	case prefixResolved:
 		r.unknown[id] = unknownOutcomeHistory{append(d.history, what), what}
+	case prefixEnded: // It is a late report if the operation was waiting for a lookup. Otherwise it is a retry.
+		if len(d.history) > 0 && d.resolvedBy == "" {
+			r.unknown[id] = unknownOutcomeHistory{append(d.history, what), what}
+		}
 	}
 }
 

@@ -118,8 +118,8 @@ func TestProducersKeyFindsTheStatusAndStopsAResend(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		status, err := dedupe.StatusOf[string](ctx, deduper, dedupe.Key{Operation: "payout", ID: payout.ID})
-		if err != nil || status.Phase != dedupe.PhaseCompleted {
-			t.Errorf("got the phase %v and %v, want completed", status.Phase, err)
+		if err != nil || status.State != dedupe.StateCompleted {
+			t.Errorf("got the state %v and %v, want completed", status.State, err)
 		}
 
 		_, err = client.SendMessage(ctx, &awssqs.SendMessageInput{

@@ -108,14 +108,14 @@ func (a api) loadPayment(ctx context.Context, key dedupe.Key) (Payment, error) {
 	switch {
 	case err != nil:
 		return Payment{}, err
-	case status.Phase == dedupe.PhaseCompleted:
+	case status.State == dedupe.StateCompleted:
 		return Payment{Status: "paid", Receipt: status.Value}, nil
-	case status.Phase == dedupe.PhaseFailed: // Only this phase lets the customer order again.
+	case status.State == dedupe.StateFailed: // Only this state lets the customer order again.
 		return Payment{Status: "failed"}, nil
-	case status.Phase == dedupe.PhaseTerminated, status.Phase == dedupe.PhasePartial,
-		status.Phase == dedupe.PhaseDeclined:
+	case status.State == dedupe.StateTerminated, status.State == dedupe.StatePartial,
+		status.State == dedupe.StateDeclined:
 		return Payment{Status: "terminated"}, nil
-	case status.Phase == dedupe.PhaseUnknown:
+	case status.State == dedupe.StateUnknown:
 		return Payment{Status: "confirming"}, nil
 	}
 	return Payment{Status: "pending"}, nil

@@ -63,11 +63,11 @@ func (s *Service) PayAgain(ctx context.Context, owner, id string, failedTry int,
 	if p.Try != failedTry || p.Status != Failed || time.Since(p.RequestedAt) > maxOrderAge {
 		return ErrConflict
 	}
-	expected := dedupe.PhaseFailed // The bank has declined the order.
+	expected := dedupe.StateFailed // The bank has declined the order.
 	if p.TransferID != "" {
-		expected = dedupe.PhaseCompleted // The bank has accepted it, and the transfer has failed.
+		expected = dedupe.StateCompleted // The bank has accepted it, and the transfer has failed.
 	}
-	if err := s.requirePhase(ctx, p, expected); err != nil { // An operator may have paid by hand.
+	if err := s.requireState(ctx, p, expected); err != nil { // An operator may have paid by hand.
 		return err
 	}
 	if err := s.requireUnpaid(ctx, p); err != nil {
@@ -136,8 +136,8 @@ func (s *Service) requireUnpaid(ctx context.Context, p Payout) error {
 	if err != nil {
 		return fmt.Errorf("read the order's status: %w", err)
 	}
-	if order.Phase != dedupe.PhaseNotSeen && order.EndedAt.IsZero() {
-		return fmt.Errorf("%w: its order is still %s", ErrConflict, order.Phase)
+	if order.State != dedupe.StateNotSeen && order.EndedAt.IsZero() {
+		return fmt.Errorf("%w: its order is still %s", ErrConflict, order.State)
 	}
 	// Twice the latency leaves a margin, because EndedAt comes from another machine's clock.
 	if wait := time.Until(order.EndedAt.Add(2 * s.MaxLatency)); wait > 0 {
@@ -155,14 +155,14 @@ func (s *Service) requireUnpaid(ctx context.Context, p Payout) error {
 	return nil
 }
 
-// requirePhase returns [ErrConflict] unless the record of the current try is in the expected phase.
-func (s *Service) requirePhase(ctx context.Context, p Payout, expected dedupe.Phase) error {
+// requireState returns [ErrConflict] unless the record of the current try is in the expected state.
+func (s *Service) requireState(ctx context.Context, p Payout, expected dedupe.State) error {
 	order, err := dedupe.StatusOf[string](ctx, s.Dedupe, p.Key())
 	if err != nil {
 		return fmt.Errorf("read the order's status: %w", err)
 	}
-	if order.Phase != expected {
-		return fmt.Errorf("%w: its order is %s, not %s", ErrConflict, order.Phase, expected)
+	if order.State != expected {
+		return fmt.Errorf("%w: its order is %s, not %s", ErrConflict, order.State, expected)
 	}
 	return nil
 }

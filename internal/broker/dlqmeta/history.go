@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -14,8 +15,10 @@ import (
 // some of the handler's steps (its recorded calls to providers) may have taken effect. It contains neither the key nor
 // the payload.
 type OperationHistory struct {
-	// State is the record's state when the message was moved. It is StateAbsent if no record was read.
-	State store.State
+	// State is the operation's state when the message was moved. It is empty if there is no record, or none was read.
+	State rules.State
+	// StoredState selects the advice. It is not stored with the dead letter.
+	StoredState store.State
 	// FirstAttemptAt is when this series of attempts began. It is zero if unknown.
 	FirstAttemptAt time.Time
 	// StepInDoubt names the step that may have taken effect.
@@ -34,7 +37,10 @@ type OperationHistory struct {
 
 // HistoryOf returns the history in a record. The caller sets RedriveAdvice and Skipped.
 func HistoryOf(rec store.Record) OperationHistory {
-	h := OperationHistory{State: rec.State, FirstAttemptAt: rec.Retry.FirstAttemptAt}
+	h := OperationHistory{StoredState: rec.State, FirstAttemptAt: rec.Retry.FirstAttemptAt}
+	if rec.State != store.StateAbsent {
+		h.State = rules.StateOf(&rec, time.Now())
+	}
 	h.MayHaveEffect = rec.State == store.StateInProgress || rec.InDoubt()
 	if step, ok := rec.InterruptedStep(); ok {
 		h.StepInDoubt = step.Name
@@ -69,7 +75,7 @@ func formatCompletedSteps(steps []store.Step) string {
 
 // String returns the JSON object that is stored with the dead letter, or "" if there is neither a state nor advice.
 func (h OperationHistory) String() string {
-	if h.State == store.StateAbsent && h.RedriveAdvice == "" {
+	if h.State == "" && h.RedriveAdvice == "" {
 		return ""
 	}
 	out := struct {
@@ -80,9 +86,7 @@ func (h OperationHistory) String() string {
 		RedriveAdvice  string `json:"redrive,omitempty"`
 		Skipped        bool   `json:"skipped,omitempty"`
 	}{Skipped: h.Skipped, InDoubt: h.StepInDoubt, CompletedSteps: h.CompletedSteps, RedriveAdvice: h.RedriveAdvice}
-	if h.State != store.StateAbsent {
-		out.State = h.State.String()
-	}
+	out.State = string(h.State)
 	if !h.FirstAttemptAt.IsZero() {
 		out.First = FormatTime(h.FirstAttemptAt)
 	}

@@ -42,7 +42,7 @@ type stepTracker struct {
 	lastUnstarted string   // the latest step, if it did not happen
 	abortErr      error    // ends the attempt: later steps fail, and it replaces the handler's return
 
-	executed []store.Step // for observers only
+	executed []stepReport // for observers only
 	declines int          // how many steps were declined in this attempt; replays do not count
 }
 
@@ -233,8 +233,8 @@ func (op *Operation) trackStepForObserver(m store.Step) {
 	}
 	op.mu.Lock()
 	defer op.mu.Unlock()
-	op.steps.executed = slices.DeleteFunc(op.steps.executed, func(p store.Step) bool { return p.Name == m.Name })
-	op.steps.executed = append(op.steps.executed, m)
+	op.steps.executed = slices.DeleteFunc(op.steps.executed, func(p stepReport) bool { return p.Name == m.Name })
+	op.steps.executed = append(op.steps.executed, reportOfStep(m))
 }
 
 // classifyStep says how a step has ended. The zero Step means that it is in doubt. An error that claims "no effect" is

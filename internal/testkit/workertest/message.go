@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -57,7 +58,7 @@ func parseHistory(text string) dlqmeta.OperationHistory {
 	h.StepInDoubt = h.Doubt
 	h.CompletedSteps = h.Steps
 	h.RedriveAdvice = h.Advice
-	h.OperationHistory.State, _ = store.ParseState(h.State)
+	h.OperationHistory.State = rules.State(h.State)
 	return h.OperationHistory
 }
 

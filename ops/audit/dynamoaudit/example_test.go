@@ -60,7 +60,7 @@ func Example() {
 	}
 	// Output:
 	// problems: <nil>
-	// absent → in_progress
+	// not_seen → in_progress
 	// in_progress → completed
 }
 

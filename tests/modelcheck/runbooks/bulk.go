@@ -11,18 +11,19 @@ import (
 
 // This file gives the model checker the operators' bulk commands, which retry, resolve or terminate (end permanently)
 // many keys at once. The danger is a stale file of keys: a customer may have been paid since it was made. So a command
-// names the file's time and the phase (the status that applications see) that it expects. The real code must skip a
-// record that has changed since, or is in another phase.
+// names the file's time and the state (the status that applications see) that it expects. The real code must skip a
+// record that has changed since, or is in another state.
 
 // A bulkKeyList is a file that names the key for a bulk decision.
 // It was true when it was made, and nobody checks it again.
 //
-// Its author does not know the record's phase, so the search runs it with each phase. For a retry, they always check
-// that the customer has not ordered again. For the phases failed and processing, they check nothing else.
+// Its author does not know the record's state, so the search runs it with each state. For a retry, they always check
+// that the customer has not ordered again. For a state that is not unknown, terminated or partial, they check nothing
+// else.
 type bulkKeyList struct {
 	verb triage.Action
 	asOf time.Time
-	// unpaid means that the provider showed no further effect. The author checks that for the phase unknown.
+	// unpaid means that the provider showed no further effect. The author checks that for the state unknown.
 	unpaid bool
 	// stillOwed adds that no operator had paid in another way. The author checks that for terminated records.
 	stillOwed bool
@@ -51,11 +52,11 @@ func (m *model) possibleBulkDecisions() []possibleEvent {
 			name:      "an operator lists the key for " + string(verb),
 			applyFunc: func() bool { return m.makeKeyList(verb) },
 		})
-		for _, phase := range triage.BulkExpectedPhases() {
+		for _, state := range triage.States() {
 			events = append(events, possibleEvent{
-				name:      fmt.Sprintf("%s --keys --phase %s", verb, phase),
+				name:      fmt.Sprintf("%s --keys --state %s", verb, state),
 				cost:      decision,
-				applyFunc: func() bool { return m.list.verb == verb && m.runBulkDecisionOnList(phase) },
+				applyFunc: func() bool { return m.list.verb == verb && m.runBulkDecisionOnList(state) },
 			})
 		}
 	}
@@ -79,19 +80,19 @@ func (m *model) makeKeyList(verb triage.Action) bool {
 }
 
 // runBulkDecisionOnList keeps the list, so that it can be run again.
-func (m *model) runBulkDecisionOnList(phase dedupe.Phase) bool {
+func (m *model) runBulkDecisionOnList(state dedupe.State) bool {
 	if m.list.verb == triage.ActionAllowRetry {
-		// The phase partial is a termination after some provider calls took effect.
-		namesTerminated := phase == dedupe.PhaseTerminated || phase == dedupe.PhasePartial
-		if phase == dedupe.PhaseUnknown && !m.list.unpaid || namesTerminated && !m.list.stillOwed {
-			return false // A list for this phase would not have had the key.
+		// The state partial is a termination after some provider calls took effect.
+		namesTerminated := state == dedupe.StateTerminated || state == dedupe.StatePartial
+		if state == dedupe.StateUnknown && !m.list.unpaid || namesTerminated && !m.list.stillOwed {
+			return false // A list for this state would not have had the key.
 		}
 		if namesTerminated && m.list.current { // The author wants to undo this termination, but knows of no later one.
 			m.terminated = false
 		}
 	}
 	step, _ := m.record.InterruptedStep() // The author has asked about every step, so any --step may be given.
-	list := triage.BulkKeyList{Keys: []dedupe.Key{m.key}, Phase: phase, AsOf: m.list.asOf, Step: step.Name}
+	list := triage.BulkKeyList{Keys: []dedupe.Key{m.key}, State: state, AsOf: m.list.asOf, Step: step.Name}
 	decision := triage.Decision{
 		Action: m.list.verb, By: operatorIdentity(), SkipSteps: m.list.verb == triage.ActionResolve,
 	}
@@ -100,9 +101,9 @@ func (m *model) runBulkDecisionOnList(phase dedupe.Phase) bool {
 }
 
 // bulkTerminateWithdrawn makes its list and runs it at once. Any order may be withdrawn, so such a list is always true.
-// An older list, or one with another phase, could only skip the key.
+// An older list, or one with another state, could only skip the key.
 func (m *model) bulkTerminateWithdrawn() bool {
-	list := triage.BulkKeyList{Keys: []dedupe.Key{m.key}, Phase: m.customerVisiblePhase(), AsOf: time.Now()}
+	list := triage.BulkKeyList{Keys: []dedupe.Key{m.key}, State: m.customerVisibleState(), AsOf: time.Now()}
 	decision := triage.Decision{Action: triage.ActionTerminate, By: operatorIdentity()}
 	return m.decideBulk(must(m.wrappedClient.PlanBulk(context.Background(), list, decision,
 		triage.RateAndProgressOptions{})))

@@ -8,7 +8,7 @@ import (
 )
 
 // This file has the properties that the model checker tests after each delivery, fault or operator command. They
-// compare what was really paid with the record, and with its phase, the status that customers see. A step is one
+// compare what was really paid with the record, and with its state, the status that customers see. A step is one
 // provider call.
 //
 // "Failed" promises that nothing was paid, so the customer may order again. "Terminated" means that an operator has
@@ -23,15 +23,15 @@ const (
 	PaidOnce           Invariant = "nothing is paid twice"
 	StaysTerminated    Invariant = "a terminated operation is paid only if an operator wants its retry"
 	CorrectionReplaces Invariant = "a request and its correction are not both paid"
-	CompletedIsPaid    Invariant = "the phase completed means that every step was paid"
-	FailedIsUnpaid     Invariant = "the phase failed means that neither a worker nor an operator has paid"
+	CompletedIsPaid    Invariant = "the state completed means that every step was paid"
+	FailedIsUnpaid     Invariant = "the state failed means that neither a worker nor an operator has paid"
 	NoHiddenPayment    Invariant = "a terminated record shows every step that was paid"
 	RedriveLeavesEnded Invariant = "a redrive leaves the dead letter of a failed or terminated operation"
 
 	// CompletedIsPaidAfterLostRetry stands in for CompletedIsPaid in the one case where that is known not to hold.
 	// Restoring a backup has lost a retry, and the provider has declined that retry's payment after accepting it. The
 	// next retry gets the same idempotency key, so the provider replays its acceptance and pays nothing.
-	CompletedIsPaidAfterLostRetry Invariant = "the phase completed means paid, even if a lost retry was declined late"
+	CompletedIsPaidAfterLostRetry Invariant = "the state completed means paid, even if a lost retry was declined late"
 )
 
 // checkInvariant records that the current event breaks an invariant, unless it holds.
@@ -51,8 +51,8 @@ func (s *state) checkPaymentInvariants(step string) {
 
 // checkCustomerVisibleStatus compares what the customer and the support staff see with what has happened.
 func (m *model) checkCustomerVisibleStatus() {
-	phase := m.customerVisiblePhase()
-	if phase == dedupe.PhaseCompleted {
+	state := m.customerVisibleState()
+	if state == dedupe.StateCompleted {
 		promise := CompletedIsPaid
 		if m.lostPaidRetry { // Only a late decline can leave it unpaid.
 			promise = CompletedIsPaidAfterLostRetry
@@ -61,7 +61,7 @@ func (m *model) checkCustomerVisibleStatus() {
 		// provider has declined the payment after the completion.
 		m.checkInvariant(promise, m.allPaid() || m.outsidePayment != noOutsidePayment || m.completedButUnpaid)
 	}
-	if phase == dedupe.PhaseFailed {
+	if state == dedupe.StateFailed {
 		// A new order is what "failed" invites, so it does not make that status false.
 		m.checkInvariant(FailedIsUnpaid, !m.anyPaid() &&
 			(m.outsidePayment == noOutsidePayment || m.outsidePayment == byNewOrder))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
@@ -37,7 +38,7 @@ func TestMutantsAreCaught(t *testing.T) {
 		{"terminate needs no --verified", onDecide(triage.ActionTerminate, verify), small, runbooks.CorrectionReplaces},
 		{"resolve needs no --skip-steps", onDecide(triage.ActionResolve, skip), twoSteps, runbooks.CompletedIsPaid},
 		{"bulk ignores the time", onPlanBulk(ignoreTime), withList, runbooks.PaidOnce},
-		{"bulk ignores the phase", onPlanBulk(ignorePhase), withList, runbooks.PaidOnce},
+		{"bulk ignores the state", onPlanBulk(ignoreState), withList, runbooks.PaidOnce},
 		{"redrive sends every dead letter", onPreview(sendAll), small, runbooks.RedriveLeavesEnded},
 		{
 			"a retry reuses lost keys", onDecide(triage.ActionAllowRetry, reuseLostKeys), withRestore,
@@ -186,7 +187,9 @@ func sendAll(_ context.Context, _ *triage.Client, l *triage.DeadLetter) error {
 
 func ignoreTime(list *triage.BulkKeyList, _ store.Record) { list.AsOf = time.Now() }
 
-func ignorePhase(list *triage.BulkKeyList, rec store.Record) { list.Phase = dedupe.PhaseOf(rec) }
+func ignoreState(list *triage.BulkKeyList, rec store.Record) {
+	list.State = dedupe.State(rules.StateOf(&rec, time.Now()))
+}
 
 // overwrite stores a changed copy of the current record, without asking the rules.
 func overwrite(ctx context.Context, c *triage.Client, rec store.Record) (store.Record, error) {

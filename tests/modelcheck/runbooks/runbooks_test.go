@@ -133,17 +133,21 @@ func TestEveryEventHappensUnlessItMustNot(t *testing.T) {
 	impossible := []string{
 		// The real code rejects these.
 		"allow-retry, to pay a second time",
-		"allow-retry --keys --phase completed",
-		"allow-retry --keys --phase declined",
-		"allow-retry --keys --phase enqueued",
-		"allow-retry --keys --phase not_seen",
-		"resolve --keys --phase completed",
-		"resolve --keys --phase declined",
-		"resolve --keys --phase enqueued",
-		// A key that the provider has paid is never in these phases.
-		"resolve --keys --phase not_seen",
-		"resolve --keys --phase failed",
-		"resolve --keys --phase terminated",
+		"allow-retry --keys --state completed",
+		"allow-retry --keys --state declined",
+		"allow-retry --keys --state enqueued",
+		"allow-retry --keys --state not_seen",
+		"allow-retry --keys --state in_progress",
+		"resolve --keys --state in_progress",
+		"resolve --keys --state completed",
+		"resolve --keys --state declined",
+		"resolve --keys --state enqueued",
+		// A key that the provider has paid is never in these states.
+		"resolve --keys --state not_seen",
+		"resolve --keys --state failed",
+		"resolve --keys --state terminated",
+		// In these scenarios, a paid key that has used up its attempts is unknown.
+		"resolve --keys --state exhausted",
 	}
 	for name, n := range counts {
 		if (n == 0) != slices.Contains(impossible, name) {

@@ -85,9 +85,9 @@ func (m *model) recovery() dedupe.Recovery {
 	}[m.scenario.Recovery]
 }
 
-// customerVisiblePhase is what the application shows to its customer.
-func (m *model) customerVisiblePhase() dedupe.Phase {
-	return must(dedupe.StatusOf[any](context.Background(), m.client.Dedupe, m.key)).Phase
+// customerVisibleState is what the application shows to its customer.
+func (m *model) customerVisibleState() dedupe.State {
+	return must(dedupe.StatusOf[any](context.Background(), m.client.Dedupe, m.key)).State
 }
 
 // must stops the search at an error. The store never fails, so an error is a bug in the model or in the real code.

@@ -12,7 +12,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/dedupe/provider"
-	"github.com/claimonce/claimonce/store"
 )
 
 // An orderTimeline collects the events that workers post about each order, for the demo's web page. It lives in the
@@ -71,25 +70,29 @@ func (c timelineClient) postEvent(ctx context.Context, key, tone, title, text st
 func (c timelineClient) postTransition(ctx context.Context, o dedupe.Transition) {
 	tell := func(tone, title, text string) { c.postEvent(ctx, o.Key.ID, tone, title, text) }
 	switch resolved := o.Event == "resolve"; {
+	case o.Outcome == outcome.Claimed && o.To == dedupe.StateUnknown:
+		tell("warn", "Unknown", "A worker tries again. An earlier request may still reach the bank.")
 	case o.From == o.To:
-	case o.To == store.StateInProgress:
+	case o.To == dedupe.StateInProgress:
 		tell("info", "In progress", "A worker has claimed the key, and calls the bank.")
-	case o.To == store.StateUnknown:
+	case o.To == dedupe.StateExhausted:
+		tell("warn", "Exhausted", "The attempts are used up. The payment waits for a redrive.")
+	case o.To == dedupe.StateUnknown:
 		tell("warn", "Unknown", "The bank may have charged. claimonce doesn't guess, and waits for late requests.")
-	case o.To == store.StateCompleted && resolved:
+	case o.To == dedupe.StateCompleted && resolved:
 		tell("good", "Completed", "The reconciler has found the charge at the bank. Nobody charges again.")
-	case o.To == store.StateCompleted:
+	case o.To == dedupe.StateCompleted:
 		tell("good", "Completed", "The bank has charged. Every retry gets this receipt.")
-	case o.To == store.StateFailed:
+	case o.To == dedupe.StateFailed:
 		tell("bad", "Failed", "The bank has declined. Every retry gets this result.")
-	case o.To == store.StateTerminated:
+	case o.To == dedupe.StateTerminated:
 		tell("bad", "Terminated", "An operator has ended the payment. The customer should contact support.")
 	case resolved:
 		tell("info", "Retryable", "The reconciler has found no charge at the bank, so a new attempt is safe.")
 	default:
 		tell("info", "Retryable", "Nothing was charged, so a new attempt is safe.")
 	}
-	if o.Event == "begin_reconcile" && o.To == store.StateUnknown && o.Outcome == outcome.Applied {
+	if o.Event == "begin_reconcile" && o.To == dedupe.StateUnknown && o.Outcome == outcome.Applied {
 		tell("warn", "Unknown, reconciling", "The reconciler looks the key up at the bank.")
 	}
 }

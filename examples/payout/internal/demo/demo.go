@@ -134,12 +134,12 @@ func (sim *simulation) report(ctx context.Context) (r report, _ error) {
 		if err != nil {
 			return r, err
 		}
-		r.add(p, order.Phase, sim.bank.transfersOf(id))
+		r.add(p, order.State, sim.bank.transfersOf(id))
 	}
 	return r, nil
 }
 
-func (r *report) add(p pay.Payout, phase dedupe.Phase, transfers []pay.AcceptedTransfer) {
+func (r *report) add(p pay.Payout, state dedupe.State, transfers []pay.AcceptedTransfer) {
 	tries := map[int]bool{}
 	byStatus := make(map[pay.Status]int)
 	for _, t := range transfers {
@@ -151,7 +151,7 @@ func (r *report) add(p pay.Payout, phase dedupe.Phase, transfers []pay.AcceptedT
 	if byStatus[pay.Paid] == 0 || p.Status != pay.Paid {
 		r.Lost++
 	}
-	if phase == dedupe.PhaseUnknown {
+	if state == dedupe.StateUnknown {
 		r.Unknown++
 	}
 	if p.Try > 1 {

@@ -188,7 +188,7 @@ func TestReturnIsSavedOnceItsOrderHasEnded(t *testing.T) {
 		h.finishLastTransfer()
 		h.want(state{status: pay.Paid, try: 1, transfers: 1})
 		h.bank.setStatus("tr_1", pay.Failed)
-		wantErrorText(t, h.app.Refresh(t.Context(), payoutID), "still processing")
+		wantErrorText(t, h.app.Refresh(t.Context(), payoutID), "still retryable")
 		wantErrorText(t, h.compareStatement(t.Context()), "failed at the bank, but paid in the table")
 		h.decideFirstTry(admin.Decision{Action: admin.ActionTerminate, Verified: true})
 		<-time.After(2 * maxLatency)

@@ -14,9 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/examples/worker/internal/bank"
-	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/store"
 )
 
 // progressTracker counts the consumer's events and detects the end of the run.
@@ -86,10 +84,10 @@ func (t *progressTracker) onTransition(o dedupe.Transition) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if o.To == store.StateCompleted && o.From != o.To {
+	if o.To == dedupe.StateCompleted && o.From != o.To {
 		t.completed[o.Key] = true
 	}
-	if o.To == store.StateUnknown {
+	if o.To == dedupe.StateUnknown {
 		t.unknown[o.Key] = true
 	} else {
 		delete(t.unknown, o.Key)
@@ -185,20 +183,20 @@ func summarize(
 	ids := map[string]bool{}
 	for _, key := range keys {
 		ids[key.StoreID()] = true
-		rec, err := (&admin.Client{Dedupe: client}).Load(ctx, key)
+		status, err := dedupe.StatusOf[any](ctx, client, key)
 		if err != nil {
 			return s, err
 		}
-		switch rec.State {
-		case store.StateCompleted:
+		switch status.State {
+		case dedupe.StateCompleted:
 			s.Operations++
-		case store.StateFailed, store.StateTerminated:
+		case dedupe.StateFailed, dedupe.StateTerminated, dedupe.StatePartial, dedupe.StateDeclined:
 			s.Failed++
-		case store.StateUnknown:
+		case dedupe.StateUnknown:
 			s.Unknown++
-		case store.StateInProgress:
+		case dedupe.StateInProgress:
 			s.InFlight++
-		case store.StateAbsent, store.StateRetryable:
+		case dedupe.StateNotSeen, dedupe.StateRetryable, dedupe.StateExhausted, dedupe.StateEnqueued:
 		}
 	}
 	s.Effects, s.DoubleEffects = provider.CountRefundsAndDuplicates(ids)

@@ -11,7 +11,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/examples/worker/internal/bank"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/store"
 )
 
 // A refundTimeline prints what happens to one refund. Each line reports an event of the worker or the bank, so a run
@@ -59,14 +58,14 @@ func (r *refundTimeline) onTransition(t dedupe.Transition) {
 	}
 	switch {
 	case t.From == t.To: // A renewed lease, for example.
-	case t.To == store.StateInProgress:
+	case t.To == dedupe.StateInProgress:
 		r.print("worker", "claims the key, and runs the handler")
-	case t.To == store.StateUnknown:
+	case t.To == dedupe.StateUnknown:
 		r.print("worker", "marks the refund unknown: a retry could pay twice")
-	case t.To == store.StateCompleted && t.From == store.StateUnknown:
+	case t.To == dedupe.StateCompleted && t.From == dedupe.StateUnknown:
 		r.print("reconciler", "finds the payment at the bank, and stores the result")
 	default:
-		r.print("store", "now has the refund as "+t.To.String())
+		r.print("store", "now has the refund as "+string(t.To))
 	}
 }
 
