@@ -3,7 +3,6 @@ package triage_test
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -131,16 +130,19 @@ func checkChoices(t *testing.T, c *triage.Client, rec store.Record) (verbs []tri
 	if len(advice.Text) == 0 || stuck && len(advice.Suggestions) == 0 {
 		t.Fatalf("got %+v for %+v, want a text and a way out", advice, rec)
 	}
+	offered := map[triage.Decision]bool{}
 	for _, choice := range advice.Suggestions {
-		plan, err := c.PlanDecision(rec, triage.Decision{Action: choice.Action})
+		decision := triage.Decision{Action: choice.Action, Step: choice.Step}
+		plan, err := c.PlanDecision(rec, decision)
 		allowed := err == nil && plan.Consequence == choice.Consequence && (plan.Warning != "" || !plan.CanPayAgain)
 		if choice.Action == triage.ActionRedrive {
 			allowed = rec.State == store.StateRetryable
 		}
-		if !allowed || slices.Contains(verbs, choice.Action) {
+		if !allowed || offered[decision] {
 			t.Fatalf("got %+v for %+v: %s is repeated, rejected (%v) or lacks a warning",
 				advice, rec, choice.Action, err)
 		}
+		offered[decision] = true
 		verbs = append(verbs, choice.Action)
 	}
 	return verbs
