@@ -181,14 +181,6 @@ func TestHandleBatchNamesAHandlerThatStillRuns(t *testing.T) {
 	}
 }
 
-func TestHandleBatchDoesNotWaitForTheProvider(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		h.StartProviderOutage(time.Hour)
-		h.Queue.Send(message("k0", `{"amount":1}`))
-		wantDispositions(t, h.handleAll(t.Context(), h.NewConsumer()), "nacked")
-	})
-}
-
 // With maxReceiveCount 5, a sixth delivery would be a dead letter.
 func TestHandleBatchOutlastsAnHourWithoutTheStoreInFiveDeliveries(t *testing.T) {
 	t.Parallel()

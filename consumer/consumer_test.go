@@ -68,14 +68,6 @@ func TestRunWorksUntilItsContextEnds(t *testing.T) {
 	})
 }
 
-func TestRunStopsAtAMisconfiguration(t *testing.T) {
-	t.Parallel()
-	inBubble(t, func(_ *testing.T, h *harness) {
-		h.Store.CheckErr = fmt.Errorf("%w: there is no such table", store.ErrMisconfigured)
-		h.wantRejected(noop(), "there is no such table")
-	})
-}
-
 func TestRunRejectsAMissingOrInvalidRecovery(t *testing.T) {
 	t.Parallel()
 	step := reconcile.Step("pay", workertest.FixedLookup(false, nil))

@@ -94,70 +94,8 @@ func (s flakySource) Extend(ctx context.Context, m *queue.Message) error {
 	return s.call(func() error { return s.Source.Extend(ctx, m) })
 }
 
-// Workers that share a queue and a store, all calls of which fail at random, and that come and go: each key takes
-// effect once, and the queue is empty in the end.
-func TestRandomFaults(t *testing.T) {
-	for _, groups := range []int{0, 5} {
-		for seed := range basetest.Seeds(t, basetest.SeedCount(4, 12)) {
-			t.Run(fmt.Sprintf("groups %d seed %d", groups, seed), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { randomFaults(t, seed, groups) })
-			})
-		}
-	}
-}
-
-func randomFaults(t *testing.T, seed uint64, groups int) {
-	const keys = 40
-	d := workertest.NewSeededRand(seed)
-	queue, records := memqueue.New(memqueue.Config{}), memstore.New()
-	for i := range keys * 3 {
-		m := memqueue.Message{
-			Body: []byte(`{"amount":1}`), Attributes: map[string]string{"Idempotency-Key": fmt.Sprint("k", i%keys)},
-		}
-		if groups > 0 {
-			m.Group = fmt.Sprint("g", i%keys%groups)
-		}
-		queue.Send(m)
-	}
-	w := &workertest.RandomlyFailingHandler{Rand: d}
-	start := func() *workertest.RunningWorker {
-		c, err := workertest.NewConsumer(operation, flakySource{queue.Source(), d},
-			flakyStore{records, d}, consumer.JSON(w.Handle), consumer.Config{
-				Recovery: dedupe.AtLeastOnce(), Workers: 4, DrainTimeout: 5 * time.Second,
-				Dedupe: dedupetest.WithEngineTimeouts(dedupe.Config{MaxAttempts: 1000},
-					engine.Timeouts{StopTimeout: workertest.LongStopTimeout}),
-			})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return workertest.StartWorker(t, c)
-	}
-	workers := []*workertest.RunningWorker{start(), start(), start()}
-	for i := range 20 { // deployments
-		elapse(d.DurationBelow(20 * time.Second))
-		workers[i%3].Stop()
-		workers[i%3] = start()
-	}
-	elapse(3 * time.Hour)
-	for _, w := range workers {
-		w.Stop()
-	}
-	if n := queue.Len(); n != 0 {
-		t.Errorf("%d messages are left", n)
-	}
-	if dead := queue.DeadLetters(); len(dead) != 0 {
-		t.Errorf("dead letters: %+v", dead)
-	}
-	for i := range keys {
-		id := fmt.Sprint("k", i)
-		if n := w.Effects.PaymentCount(id); n != 1 {
-			t.Errorf("%s took effect %d times, want once", id, n)
-		}
-	}
-}
-
-// The same with a provider that recognizes no key and often does not respond: what is unknown is looked up beside the
-// messages, so that each key is paid once, replies to its customer once, and leaves neither a message nor
+// Workers come and go, and their calls to the queue and the store fail at random. The provider recognizes no key and
+// often does not respond. Each key is still paid once, replies to its customer once, and leaves neither a message nor
 // an open record.
 func TestRandomFaultsOfAProvider(t *testing.T) {
 	for _, groups := range []int{0, 5} {

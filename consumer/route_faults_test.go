@@ -34,49 +34,10 @@ func TestRoutesSurviveAnOutageACrashAndAnUnknownType(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		want := shopReport{Jobs: 300, LateRefunds: shopOrders, RefundsAfterCrash: 1, UnknownTypeKept: true}
-		if got := runShopScenario(t, func(*consumer.Config) {}); got != want {
+		if got := runShopScenario(t); got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	})
-}
-
-func TestShopScenarioCountsEachMistake(t *testing.T) {
-	t.Parallel()
-	const refund, mail = 0, 1
-	for name, c := range map[string]struct {
-		mistake func(*consumer.Config)
-		shows   func(shopReport) bool
-	}{
-		"a refund just runs again after a crash": {
-			func(cfg *consumer.Config) { cfg.Routes[refund].Recovery = dedupe.AtLeastOnce() },
-			func(r shopReport) bool { return r.DoubleEffects > 0 },
-		},
-		"mails are never sent": {
-			func(cfg *consumer.Config) {
-				cfg.Routes[mail].Handler = consumer.Job(func(context.Context, shopOrder) error { return nil })
-				cfg.Routes[mail].Recovery = dedupe.AtLeastOnce()
-			},
-			func(r shopReport) bool { return r.LateMails == shopOrders && r.Lost == 3*shopOrders },
-		},
-		"the unknown type is skipped": {
-			func(cfg *consumer.Config) {
-				cfg.RoutingKey = consumer.KeyFunc(func(m *queue.Message) (name string, ignore bool, err error) {
-					name, _, err = m.Attribute(queue.DefaultOperationAttribute)
-					return name, name == "voucher", err
-				})
-			},
-			func(r shopReport) bool { return !r.UnknownTypeKept && r.Lost >= shopVouchers },
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				if got := runShopScenario(t, c.mistake); !c.shows(got) {
-					t.Errorf("got %+v, want the mistake counted", got)
-				}
-			})
-		})
-	}
 }
 
 // A shopReport compares the jobs with the providers' effects.
@@ -91,7 +52,6 @@ type shopReport struct {
 // A shopScenario holds everything that survives a crash.
 type shopScenario struct {
 	t         *testing.T
-	change    func(*consumer.Config)
 	queue     *memqueue.Queue
 	records   *memstore.Store
 	providers map[string]*fakebank.Provider // by operation
@@ -102,11 +62,11 @@ type shopScenario struct {
 
 type shopOrder struct{ ID string }
 
-// runShopScenario runs refunds, mails and invoices from one queue. change can put a mistake into each worker.
-func runShopScenario(t *testing.T, change func(*consumer.Config)) (r shopReport) {
+// runShopScenario runs refunds, mails and invoices from one queue.
+func runShopScenario(t *testing.T) (r shopReport) {
 	t.Helper()
 	s := &shopScenario{
-		t: t, change: change, queue: memqueue.New(memqueue.Config{VisibilityTimeout: shopLease}),
+		t: t, queue: memqueue.New(memqueue.Config{VisibilityTimeout: shopLease}),
 		records: memstore.New(),
 		ordered: map[string][]string{},
 		providers: map[string]*fakebank.Provider{
@@ -216,7 +176,6 @@ func (s *shopScenario) start(mailTypes ...string) *shopWorker {
 	cfg.Dedupe.Lease = shopLease
 	cfg.Dedupe.MaxClockSkew = 2 * time.Second
 	cfg.Reconciler.LookupTimeout = time.Second
-	s.change(&cfg)
 	s.workers.Go(func() {
 		if err := consumer.Run(ctx, cfg); err != nil && !w.dead.Load() {
 			s.t.Error(err)

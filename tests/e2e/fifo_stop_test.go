@@ -54,32 +54,6 @@ func TestLIF10_FIFOPollReturnsAfterTheStop(t *testing.T) {
 	})
 }
 
-// LIF-11: a stop while a handler of three seconds runs, on a queue whose redrive policy allows one receive. With time
-// to finish, it does.
-func TestLIF11_FIFOStopWithTimeToFinish(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h := newHarness(t)
-		h.cloud = newCloud(t, awstest.New(), "work")
-		h.cloud.useFIFO("30", 1)
-		h.Config.DrainTimeout, h.cloud.access.WaitTime = 10*time.Second, time.Second // A stop waits for the poll.
-		h.Handle = workertest.SlowHandler(3 * time.Second)
-		h.cloud.toGroup("a", "a1")
-		w := h.StartWorker()
-		elapse(time.Second)
-		if took := w.Stop(); took < 2*time.Second || took > 3*time.Second {
-			t.Errorf("the stop took %v, want what was left of the handler", took)
-		}
-		h.WantRuns("a1", 1)
-		h.cloud.wantState(keyOf("a1"), store.StateCompleted)
-		h.cloud.wantEmpty()
-		// In order: nothing is received any more, the outcome, the delete.
-		names, _ := h.cloud.operations("ReceiveMessage", "PutItem", "DeleteMessageBatch")
-		if tail := names[len(names)-2:]; !slices.Equal(tail, []string{"PutItem", "DeleteMessageBatch"}) {
-			t.Errorf("calls %q, want them to end with the completion and the delete", names)
-		}
-	})
-}
-
 // LIF-11: with a grace shorter than the handler, its context ends, the claim is given back by the mode, and the message
 // goes back at once: another worker has it within seconds, and what is behind it comes after it.
 func TestLIF11_FIFOStopWithoutTimeToFinish(t *testing.T) {

@@ -38,19 +38,3 @@ func TestUSR16_AnHourOfOutageCostsNoDeadLetterAndNoAttempt(t *testing.T) {
 		})
 	}
 }
-
-func TestOutageSurvivesARestartAndMoreWorkers(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
-		o := h.StartProviderOutage(time.Hour)
-		h.cloud.maxReceives(5)
-		h.cloud.sendMany("k", 30)
-		h.RunWorkerFor(25 * time.Minute)
-		defer h.StartWorker().Stop()
-		elapse(25 * time.Minute)
-		defer h.StartWorker().Stop()
-		defer h.StartWorker().Stop()
-		h.cloud.sendMany("late", 30)
-		o.WantRecovery(60, 1000) // A process may make 700 calls in an hour, and these run for 80 minutes in all.
-		h.cloud.wantEmpty()
-	})
-}

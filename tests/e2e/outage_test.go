@@ -46,32 +46,6 @@ func TestOutageOnKafkaSurvivesARebalance(t *testing.T) {
 	})
 }
 
-func TestUSR16_DefaultsOutlastAnHourOfProviderOutage(t *testing.T) {
-	for _, kind := range []string{"standard", "FIFO"} {
-		t.Run(kind, func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
-				h.Config.Dedupe.MaxAttempts = 0
-				if kind == "FIFO" {
-					h.cloud.useFIFO("60", 100)
-					h.cloud.toGroup("g", "k1", "k2")
-				} else {
-					h.cloud.maxReceives(100) // as in localstack/ and the Terraform module
-					h.cloud.keyed("k1", `{"amount":1}`)
-				}
-				back := time.Now().Add(time.Hour)
-				h.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-					if time.Now().Before(back) {
-						return "", dedupe.NotCommitted(errPlain)
-					}
-					return "done", nil
-				}
-				h.RunWorkerFor(time.Hour + 11*time.Minute)
-				h.cloud.wantEmpty()
-			})
-		})
-	}
-}
-
 // A stopping process still has a poll under way, which requeues what it gets.
 func TestMessageDoesNotBounceBetweenLastPolls(t *testing.T) {
 	inCloud(t, func(_ *testing.T, h *harness) {

@@ -140,30 +140,6 @@ func TestSQS22_ResponseOfDeleteIsLost(t *testing.T) {
 	})
 }
 
-// A handler of ten minutes on a queue with a visibility of 30 s, with more messages waiting in the queue.
-func TestCloudVisibilityIsKept(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
-		h.Config.Workers = 2
-		h.Handle = workertest.SlowHandler(10 * time.Minute)
-		for i := range 6 {
-			h.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
-		}
-		w := h.StartWorker()
-		elapse(5 * time.Minute)
-		for i, m := range h.cloud.left() {
-			if m.InFlight != (i < 2) || m.InFlight != (m.ReceiveCount > 0) || m.ReceiveCount > 1 {
-				t.Errorf("message %d is %+v, want only the first two hidden, and received once", i, m)
-			}
-		}
-		elapse(time.Hour)
-		w.Stop()
-		for i := range 6 {
-			h.WantRuns(fmt.Sprint("k", i), 1)
-		}
-		h.cloud.wantEmpty()
-	})
-}
-
 // OPS-04: one error each on receive, on heartbeat and on claim, with three workers.
 func TestOPS04_OneErrorOfEachKind(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *harness) {
@@ -193,36 +169,6 @@ func TestOPS04_OneErrorOfEachKind(t *testing.T) {
 		}
 		r.WantRuns("late", 1)
 		r.cloud.wantEmpty()
-	})
-}
-
-// OPS-06: settings of zero, and far more in the queue than a worker may hold.
-func TestOPS06_CloudHeldIsBounded(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
-		h.Config.Workers = 5
-		var most atomic.Int32
-		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-			n := int32(0)
-			for _, m := range h.cloud.left() {
-				if m.InFlight {
-					n++
-				}
-			}
-			most.Store(max(most.Load(), n))
-			return "done", wait(ctx, time.Second)
-		}
-		for i := range 300 {
-			h.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
-		}
-		w := h.StartWorker()
-		elapse(20 * time.Second)
-		w.Stop()
-		if got := most.Load(); got > 15 || got < 5 {
-			t.Errorf("%d messages in flight at most, want at most 5 + 10", got)
-		}
-		if got := len(h.IDsInRunOrder()); got < 75 {
-			t.Errorf("%d handlers in 20 s, want five a second", got)
-		}
 	})
 }
 

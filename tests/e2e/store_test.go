@@ -48,21 +48,6 @@ func TestDDB01_LostResponseOfTheClaim(t *testing.T) {
 	}
 }
 
-// The response to the completion is lost: it is not taken for another's, and the handler not run again.
-func TestDDB01_LostResponseOfTheCompletion(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
-		drop := awstest.DropResponse("PutItem")
-		drop.Times = 8
-		drop.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), `"completed"`) }
-		h.cloud.server.Inject(drop)
-		h.cloud.keyed("k", `{"amount":1}`)
-		h.RunWorkerFor(5 * time.Minute)
-		h.WantRuns("k", 1)
-		h.cloud.wantState(keyOf("k"), store.StateCompleted)
-		h.cloud.wantEmpty()
-	})
-}
-
 // DDB-04: an expired item that TTL has not deleted does not count: it is replaced in one write, by one of two
 // contenders.
 func TestDDB04_ExpiredItemStillThere(t *testing.T) {

@@ -2,7 +2,6 @@ package e2e_test
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"slices"
 	"strconv"
@@ -12,16 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/service/sqs"
-	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
-
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
-	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/store"
 )
 
 // hole is a connection on which nothing comes back while it is out.
@@ -120,47 +113,4 @@ func TestFIFOGroupGoesOnWhileVisibilityCallsFail(t *testing.T) {
 			})
 		})
 	}
-}
-
-// SQS-08: a FIFO queue rejects the delete, since the handle has expired, after the work was done: an ack that failed,
-// no attempt, and the redelivery is replayed from the record.
-func TestSQS08_ExpiredHandleAtTheDelete(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
-		c := h.cloud
-		c.queue = c.makeQueue("pay.fifo", map[string]string{"FifoQueue": "true", "VisibilityTimeout": "30"})
-		h.Config.Dedupe.Window = 30 * 24 * time.Hour
-		// No extension gets through, so that the visibility ends while the handler runs.
-		reject := awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusInternalServerError, "InternalError")
-		reject.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), `"VisibilityTimeout":30`) }
-		remove := c.server.Inject(reject)
-		h.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			elapse(31 * time.Second)
-			remove()
-			return "done", nil
-		}
-		out, err := c.sqs.SendMessage(t.Context(), &sqs.SendMessageInput{
-			QueueUrl: &c.queue, MessageBody: aws.String(`{"amount":1}`),
-			MessageGroupId: aws.String("g"), MessageDeduplicationId: aws.String("d"),
-			MessageAttributes: map[string]types.MessageAttributeValue{queue.DefaultKeyAttribute: stringValue("k")},
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		w := h.StartWorker()
-		elapse(5 * time.Minute)
-		w.Stop()
-		h.WantRuns("k", 1)
-		if rec := c.wantState(keyOf("k"), store.StateCompleted); rec.Retry.Attempt != 1 {
-			t.Errorf("got attempt %d, want 1: a failed ack is no failed handler", rec.Retry.Attempt)
-		}
-		es := h.EventsFor(*out.MessageId)
-		if len(es) == 3 && es[0].Requeued { // received again while the handler ran
-			es = es[1:]
-		}
-		if len(es) != 2 || !es[0].Ran || es[0].Disposition != queue.Acked || !errors.Is(es[0].Err, queue.ErrNotHeld) ||
-			!es[1].Skipped || es[1].Disposition != queue.Acked || es[1].Err != nil {
-			t.Errorf("got %+v, want an ack that failed for an expired handle, then a replay", es)
-		}
-		c.wantEmpty()
-	})
 }

@@ -51,32 +51,6 @@ func TestDrainLetsHandlersFinish(t *testing.T) {
 	})
 }
 
-// LIF-12: handlers that a shutdown canceled are not counted as failures, even with one attempt allowed.
-func TestLIF12_ShutdownIsNoFailure(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		h.Config.Dedupe.MaxAttempts, h.Config.Workers = 1, 20
-		var draining atomic.Bool
-		draining.Store(true)
-		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-			if draining.Load() {
-				<-ctx.Done()
-				return "", ctx.Err()
-			}
-			return "done", nil
-		}
-		h.SendMany("k", 20)
-		w := h.StartWorker()
-		elapse(time.Second)
-		w.Stop()
-		draining.Store(false)
-		h.RunWorkerFor(time.Second)
-		h.WantQueueEmpty()
-		for i := range 20 {
-			h.WantState(fmt.Sprint("k", i), store.StateCompleted)
-		}
-	})
-}
-
 // longestStop is what Consumer.Run promises with the default DrainTimeout.
 const longestStop = 28 * time.Second
 

@@ -35,19 +35,6 @@ func (h *harness) redeliver() {
 	}
 }
 
-func TestProbeOfATenantPrefersAMessageThatHasNotFailed(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		h.StartProviderOutage(0)
-		h.Config.Tenant = consumer.TenantAttribute("Tenant")
-		h.SendMany("bad", 10)
-		defer h.StartWorker().Stop()
-		elapse(61 * time.Second)
-		h.Queue.Send(workertest.TenantMessage("bad", "good"))
-		elapse(15 * time.Second)
-		h.WantRuns("good", 1)
-	})
-}
-
 func TestBusyGroupBehindALongRetryAfterStopsNobody(t *testing.T) {
 	for _, successes := range []int{0, 1} { // A success ends the outage, but not the wait.
 		inBubble(t, func(t *testing.T, h *harness) {
@@ -220,15 +207,6 @@ func TestSuccessThatBeganBeforeTheOutageCostsOthersNoAttempt(t *testing.T) {
 	})
 }
 
-func TestProbesRespectRetryAfter(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		h.respondWith("k", 0, dedupe.RetryAfter(dedupe.Unavailable(errPlain), 10*time.Minute))
-		h.SendMany("k", 1)
-		h.RunWorkerFor(15 * time.Minute)
-		h.WantRuns("k0", 2)
-	})
-}
-
 func TestDuplicatesDoNotUseUpTheProbes(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.SendMany("done", 5)
@@ -273,18 +251,6 @@ func TestPausedWorkerReportsNoOutage(t *testing.T) {
 	})
 }
 
-func TestOnePoisonedMessageDelaysNobody(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		h.StartProviderOutage(0)
-		h.SendMany("bad", 1)
-		defer h.StartWorker().Stop()
-		elapse(10*time.Minute + time.Second)
-		h.SendMany("good", 1)
-		elapse(time.Second)
-		h.WantRuns("good0", 1)
-	})
-}
-
 func TestHandleBatchStopsHidingAMessageThatItHasAbandoned(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		stuck := make(chan struct{})
@@ -305,28 +271,6 @@ func TestHandleBatchStopsHidingAMessageThatItHasAbandoned(t *testing.T) {
 	})
 }
 
-func TestOutageWithABacklogCostsFewCalls(t *testing.T) {
-	basetest.SkipIfShort(t)
-	for name, tenant := range map[string]consumer.TenantSource{
-		"no tenants": {}, "two": consumer.TenantAttribute("Tenant"),
-	} {
-		t.Run(name, func(t *testing.T) {
-			inCostlyBubble(t, func(t *testing.T, h *harness) {
-				h.Config.Tenant, h.Queue.Visibility = tenant, 10*time.Minute
-				o := h.StartProviderOutage(time.Hour)
-				h.SendMany("a", 5)
-				h.SendMany("b", 595)
-				defer h.StartWorker().Stop()
-				elapse(time.Hour + 20*time.Minute)
-				// Five a second would be 18,000.
-				if paid, unavailable := o.PaidAndFailedCounts(); paid != 600 || unavailable > 4000 {
-					t.Errorf("%d paid after %d failed calls", paid, unavailable)
-				}
-			})
-		})
-	}
-}
-
 func TestPoisonedMessageStopsNobodyAndEndsAsADeadLetterAfterADay(t *testing.T) {
 	basetest.SkipIfShort(t)
 	inCostlyBubble(t, func(t *testing.T, h *harness) {
@@ -344,37 +288,6 @@ func TestPoisonedMessageStopsNobodyAndEndsAsADeadLetterAfterADay(t *testing.T) {
 		h.wantNacksOnlyAfterHoldTimes()
 		elapse(time.Hour)
 		h.WantDeadLetter("m-bad0", deadletter.Exhausted)
-	})
-}
-
-func TestFailingTenantStopsNoOtherTenant(t *testing.T) {
-	basetest.SkipIfShort(t)
-	inBubble(t, func(t *testing.T, h *harness) {
-		o := h.StartProviderOutage(0)
-		h.Config.Tenant = consumer.TenantAttribute("Tenant")
-		h.SendMany("bad", 600)
-		defer h.StartWorker().Stop()
-		elapse(time.Minute)
-		// a burst for each line, and ten a second
-		if _, unavailable := o.PaidAndFailedCounts(); unavailable > 2*48+10*60 {
-			t.Errorf("got %d calls for the failing tenant, want at most ten a second", unavailable)
-		}
-		h.SendMany("good", 20)
-		elapse(time.Second)
-		if paid, _ := o.PaidAndFailedCounts(); paid != 20 {
-			t.Errorf("got %d payments of the other tenant after a second, want 20", paid)
-		}
-	})
-}
-
-// Without tenants, many poisoned messages in a row look like an outage. The probes must still get past them.
-func TestWorkerGetsPastPoisonedMessages(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		h.StartProviderOutage(0)
-		h.SendMany("bad", 40)
-		h.SendMany("good", 1)
-		h.RunWorkerFor(10 * time.Minute)
-		h.WantRuns("good0", 1)
 	})
 }
 

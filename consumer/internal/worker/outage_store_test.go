@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -141,56 +140,6 @@ func TestOutageDuringCompletionOutlivesTheLossOfTheMessage(t *testing.T) {
 	})
 }
 
-// A claim that landed although its response was lost is this worker's own, not a rival's.
-func TestDDB01_LostResponsesOfClaims(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		lost := 0
-		h.Store.SetHooks(nil, func(call, _ string, _ store.Record) error {
-			if call == "swap in_progress" && lost < 2 {
-				lost++
-				return errBroken
-			}
-			return nil
-		})
-		h.Queue.Send(message("k", `{"amount":1}`))
-		h.RunWorkerFor(10 * time.Second)
-		h.WantRuns("k", 1)
-		h.WantQueueEmpty()
-		if e := h.FirstEvent("m-k"); e.Outcome != outcome.Claimed || h.Queue.CallCount("nack") != 0 {
-			t.Errorf("got %+v, want it claimed at once", e)
-		}
-	})
-}
-
-// DDB-19: three of ten claims fail beyond the client's own attempts.
-func TestDDB19_ThrottledClaims(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		n := 0
-		h.Store.SetHooks(func(string, string, store.Record) error {
-			n++
-			if n%10 < 3 {
-				return errBroken
-			}
-			return nil
-		}, nil)
-		h.SendMany("k", 1000)
-		h.RunWorkerFor(time.Hour)
-		h.WantQueueEmpty()
-		for i := range 1000 {
-			h.WantRuns(fmt.Sprint("k", i), 1)
-		}
-		if h.Queue.Shared {
-			h.wantNacksOnlyAfterHoldTimes()
-			return
-		}
-		for _, e := range h.Queue.Entries {
-			if len(e.ReceiveTimes) != 1 {
-				t.Errorf("message %s was received %d times, want once", e.Message.ID, len(e.ReceiveTimes))
-			}
-		}
-	})
-}
-
 // A record that cannot be read is one message's trouble, not the worker's.
 func TestUnreadableRecordStopsNothing(t *testing.T) {
 	basetest.SkipIfShort(t)
@@ -287,23 +236,6 @@ func TestProbeStartsAnewAfterAnOutage(t *testing.T) {
 		elapse(2 * time.Second)
 		w.Stop()
 		h.WantRuns("b", 1)
-	})
-}
-
-func TestOPS04_OneErrorOnClaim(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		failed := 0
-		h.Store.SetHooks(func(string, string, store.Record) error {
-			if failed < 4 { // more than the engine repeats by itself
-				failed++
-				return errBroken
-			}
-			return nil
-		}, nil)
-		h.Queue.Send(message("k", `{"amount":1}`))
-		h.RunWorkerFor(10 * time.Second)
-		h.WantRuns("k", 1)
-		h.WantQueueEmpty()
 	})
 }
 

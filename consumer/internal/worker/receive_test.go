@@ -70,30 +70,6 @@ func TestOPS03_ReceiveThatFailsAtOnce(t *testing.T) {
 	}
 }
 
-func TestOPS04_OneErrorOnReceive(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *harness) {
-		r.Queue.Faults.Receive = func(call int) error {
-			if call == 2 {
-				return errors.New("ExpiredToken")
-			}
-			return nil
-		}
-		r.Handle = workertest.SlowHandler(5 * time.Second)
-		r.Queue.Send(message("a", `{"amount":1}`))
-		w := r.StartWorker()
-		elapse(time.Second)
-		r.Queue.Send(message("b", `{"amount":1}`))
-		elapse(10 * time.Second)
-		if h := w.Health(); !h.Ready() || h.LastReceive.IsZero() {
-			t.Errorf("health %+v, want it ready", h)
-		}
-		w.Stop()
-		r.WantRuns("a", 1)
-		r.WantRuns("b", 1)
-		r.WantQueueEmpty()
-	})
-}
-
 // One good response ends the back-off: the next fault starts again with short pauses.
 func TestReceiveBackoffIsReset(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {

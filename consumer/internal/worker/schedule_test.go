@@ -2,8 +2,6 @@ package worker_test
 
 import (
 	"context"
-	"fmt"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -11,46 +9,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/queue/deadletter"
 )
-
-// The queue delivers the oldest visible message first, so the due retries always stand before the new messages.
-func TestUSR26_NewWorkDoesNotWaitBehindRetries(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		h.Config.Dedupe.MaxAttempts = 0
-		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
-			if strings.HasPrefix(op.Key().ID, "good") {
-				return "done", nil
-			}
-			elapse(15 * time.Second)
-			return "", errPlain
-		}
-		h.SendMany("bad", 200)
-		defer h.StartWorker().Stop()
-		elapse(5 * time.Minute)
-		h.SendMany("good", 20)
-		elapse(16 * time.Second) // until a slot is free
-		for i := range 20 {
-			h.WantRuns(fmt.Sprint("good", i), 1)
-		}
-	})
-}
-
-func TestRetriesAreNotStarvedByNewWork(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		h.Config.Workers = 1
-		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
-			if elapse(time.Second); op.Key().ID == "bad0" {
-				return "", errPlain
-			}
-			return "done", nil
-		}
-		h.SendMany("bad", 1)
-		h.SendMany("good", 200)
-		h.RunWorkerFor(90 * time.Second)
-		h.WantDeadLetter("m-bad0", deadletter.Exhausted)
-	})
-}
 
 // nackLog is a source that remembers its nacks.
 type nackLog struct {

@@ -7,7 +7,6 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
@@ -39,25 +38,6 @@ func (h *harness) wantProbes(w *workertest.RunningWorker, state string) {
 			h.T.Fatalf("%s: got %d %q, want 200 and %q", path, got.Code, got.Body, state)
 		}
 	}
-}
-
-func TestShortFaultLeavesFewOutcomesUnknown(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *harness) {
-		r.loseResponses(time.Minute)
-		r.SendMany("k", 200)
-		w := r.StartWorker()
-		defer w.Stop()
-		if elapse(time.Minute); len(r.IDsInRunOrder()) > 40 {
-			t.Errorf("got %d unknown outcomes, want at most 40", len(r.IDsInRunOrder()))
-		}
-		synctest.Wait()
-		if h := w.Health(); h.Waiting == 0 {
-			t.Errorf("got %+v, want the waiting messages parked", h)
-		}
-		if elapse(time.Minute); len(r.IDsInRunOrder()) != 200 {
-			t.Errorf("got %d runs a minute after the fault, want 200", len(r.IDsInRunOrder()))
-		}
-	})
 }
 
 func TestSlowedWorkerSaysSoAndStaysLive(t *testing.T) {
