@@ -109,7 +109,7 @@ func (a api) loadPayment(ctx context.Context, key dedupe.Key) (Payment, error) {
 	case err != nil:
 		return Payment{}, err
 	case status.State == dedupe.StateCompleted:
-		return Payment{Status: "paid", Receipt: status.Value}, nil
+		return Payment{Status: "paid", Receipt: status.ProviderIDs[operationCharge]}, nil
 	case status.State == dedupe.StateFailed: // Only this state lets the customer order again.
 		return Payment{Status: "failed"}, nil
 	case status.State == dedupe.StateTerminated, status.State == dedupe.StatePartial,

@@ -78,8 +78,11 @@ func TestStatusSaysFailedOnlyIfNothingWasCharged(t *testing.T) {
 		"not-sent": {dedupe.NotCommitted(errors.New("connection refused")), `{"status":"pending"}`},
 	} {
 		key := dedupe.Key{Tenant: "ann", Operation: operationCharge, ID: order}
+		charge := func(context.Context, string) (string, error) { return "ch_1", c.bank }
 		_, _ = dedupe.Do(t.Context(), worker, key, []byte("{}"), dedupe.AtMostOnce(), // The record has the outcome.
-			func(context.Context, *dedupe.Operation) (string, error) { return "ch_1", c.bank })
+			func(ctx context.Context, op *dedupe.Operation) (string, error) {
+				return dedupe.Step(ctx, op, operationCharge, charge) // as the worker's consumer.Call does
+			})
 		if order == "stopped" {
 			terminate(t, worker, key)
 		}

@@ -119,6 +119,11 @@ func IsSingleStepOperation(rec *store.Record) bool {
 		len(rec.Steps) == 1 && rec.Steps[0].Name == rec.Key.Operation
 }
 
+// IsCall reports whether the operation is a consumer.Call, even if its step is not recorded yet.
+func IsCall(rec *store.Record) bool {
+	return IsSingleStepOperation(rec) || rec.Recovery.HandlerKind == store.HandlerCall && len(rec.Steps) == 0
+}
+
 // WasJobHandlerRejected reports whether the last claim was rejected because its handler is a Job.
 func WasJobHandlerRejected(rec *store.Record) bool { return rec.ReasonCode == store.ReasonJobOverSteps }
 

@@ -153,9 +153,7 @@ func (m *stateMachine) applyResolution(e Resolve) Decision {
 	case store.StateRetryable:
 		return m.decideWrite(m.resolveToRetryable(next, e), outcome.Applied)
 	case store.StateCompleted:
-		if i := interruptedStepIndex(next); i >= 0 {
-			completeStep(&next.Steps[i], e.ProviderID)
-		}
+		keepProviderID(next, e.ProviderID)
 		next = m.toCompleted(next, e.Result)
 	case store.StateFailed:
 		next = m.toFailed(next, e.Reason)
@@ -169,6 +167,22 @@ func (m *stateMachine) applyResolution(e Resolve) Decision {
 	}
 	next.EndedBy = e.Operator
 	return m.decideWrite(next, outcome.Applied)
+}
+
+// keepProviderID completes the step that a resolution of the whole operation is about: the interrupted one, or the only
+// step of a consumer.Call. An application may need its id to follow the payment.
+func keepProviderID(next *store.Record, id string) {
+	if i := interruptedStepIndex(next); i >= 0 {
+		completeStep(&next.Steps[i], id)
+		return
+	}
+	if id == "" || !IsCall(next) || next.Partial() {
+		return
+	}
+	if len(next.Steps) == 0 { // SameKey and AtLeastOnce don't record its start.
+		next.Steps = []store.Step{{Name: next.Key.Operation, StartedAt: next.CreatedAt}}
+	}
+	completeStep(&next.Steps[0], id)
 }
 
 // mayHaveRepeatableEffect reports whether a waiting job under AtLeastOnce may have had an effect, such as an email

@@ -140,3 +140,17 @@ func TestLateCompletionReportsAnEffectButCausesNoneAfterAnEnd(t *testing.T) {
 		}
 	}
 }
+
+// SameKey does not store that a Call has begun, so the record of a crashed one has no step.
+func TestResolvedCallKeepsTheProvidersIDWithoutARecordedStep(t *testing.T) {
+	t.Parallel()
+	r := rules.Rules{Window: 48 * time.Hour, Lease: time.Minute, MaxAttempts: 5, DownstreamKeyTTL: 24 * time.Hour}
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	call := rules.Claim{Owner: "w", Fingerprint: "a", Mode: store.Rerun, HandlerKind: store.HandlerCall}
+	crashed := r.Apply(&store.Record{Key: key}, call, now).Next
+	paid := rules.Resolve{To: store.StateCompleted, Operator: "ann", ProviderID: "re_91"}
+	steps := r.Apply(crashed, paid, now.Add(time.Hour)).Next.Steps
+	if len(steps) != 1 || steps[0].Name != key.Operation || steps[0].ProviderID != "re_91" {
+		t.Errorf("got %+v, want the operation's step with the id re_91", steps)
+	}
+}
