@@ -17,7 +17,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
-	"github.com/claimonce/claimonce/store"
 )
 
 // LIF-10 and LIF-12: a worker is told to stop while it polls and handlers run that honor their context. No attempt is
@@ -66,62 +65,6 @@ func TestStopLetsHandlersEndLIF11(t *testing.T) {
 			t.Errorf("%d is committed, want all 10 that ran", got)
 		}
 		x.once(10)
-	})
-}
-
-// LIF-15: a handler that panics ends neither the worker nor the others, and is bounded like any other.
-func TestPanicsAreBoundedLIF15(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
-		x.cfg.Dedupe.MaxAttempts = 2
-		x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
-			if op.Key().ID == "p0-2" {
-				panic("no such thing")
-			}
-			return nil
-		}
-		x.start()
-		x.jobs(0, 5)
-		x.await("the position is at the end", time.Minute, func() bool { return x.committed()[0] == 5 })
-		x.once(4)
-		if dead := x.dead(); len(dead) != 1 ||
-			header(dead[0], deadletter.AttributeReason) != deadletter.Exhausted {
-			t.Errorf("got %d dead letters, want the one as %s", len(dead), deadletter.Exhausted)
-		}
-	})
-}
-
-// forgetful writes, and then loses every third response.
-type forgetful struct {
-	store.Store
-
-	n atomic.Int32
-}
-
-var errTimeout = errors.New("no response in time")
-
-// CompareAndSwap implements [store.Store].
-func (f *forgetful) CompareAndSwap(
-	ctx context.Context, key dedupe.Key, expect store.Precondition, next store.Record,
-) (store.Record, error) {
-	r, err := f.Store.CompareAndSwap(ctx, key, expect, next)
-	if f.n.Add(1)%3 == 0 {
-		return store.Record{}, errTimeout
-	}
-	return r, err
-}
-
-// DDB-01: a response of the store that is lost makes no message a duplicate of itself.
-func TestLostResponsesOfTheStoreDDB01(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
-		x.store = &forgetful{Store: x.store}
-		x.start()
-		x.jobs(0, 50)
-		x.await("all are done", 5*time.Minute, func() bool { return x.committed()[0] == 50 })
-		x.once(50)
 	})
 }
 

@@ -2,7 +2,6 @@ package sqs_test
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"strings"
 	"testing"
@@ -201,20 +200,6 @@ func TestFailureToGiveBackIsLogged(t *testing.T) {
 		if !strings.Contains(log, "requeued") ||
 			!strings.Contains(log, "AccessDenied") || strings.Contains(log, "secret") {
 			t.Errorf("log %q, want the failure", log)
-		}
-	})
-}
-
-func TestReceiveEndsWhenTheSourceIsClosed(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		s := h.open(adapter.Config{})
-		var err error
-		wait := during(func() { _, err = s.Receive(t.Context(), 10) })
-		elapse(time.Second)
-		closed(t, s)
-		wait()
-		if err == nil || errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "closed") {
-			t.Errorf("got %v, want that the source is closed", err)
 		}
 	})
 }

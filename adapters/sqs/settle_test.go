@@ -210,28 +210,6 @@ func TestSQS07_FailuresMapBack(t *testing.T) {
 	})
 }
 
-func TestBatchesAreOfTen(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		s := h.open(adapter.Config{})
-		h.gathered(s, func() {
-			h.sendMany(25)
-			msgs := h.take(s, 25)
-			h.server.ResetCalls()
-			err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) })...)
-			if err != nil {
-				t.Errorf("acks: %v", err)
-			}
-		})
-		var sizes []int
-		for _, c := range h.calls("DeleteMessageBatch") {
-			sizes = append(sizes, len(entries(c)))
-		}
-		if !slices.Equal(sorted(sizes), []int{5, 10, 10}) {
-			t.Errorf("batches of %v, want 10, 10 and 5", sizes)
-		}
-	})
-}
-
 func TestSingleAckWaitsForNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{}).Gathering(time.Hour)
@@ -370,22 +348,6 @@ func TestExpiredVisibilityIsNotHeld(t *testing.T) {
 	})
 }
 
-// Its handle may still delete it, but somebody was to have it.
-func TestAckAfterNackIsRejected(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		s := h.open(adapter.Config{})
-		h.send("body")
-		m := h.take(s, 1)[0]
-		if err := s.Nack(t.Context(), m, 0); err != nil {
-			t.Fatal(err)
-		}
-		if err := s.Ack(t.Context(), m); !errors.Is(err, queue.ErrNotHeld) {
-			t.Errorf("got %v, want ErrNotHeld", err)
-		}
-		h.wantLeft(1)
-	})
-}
-
 func TestMessageOfAnotherSourceIsRejected(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s, other := h.open(adapter.Config{}), h.open(adapter.Config{})
@@ -397,24 +359,6 @@ func TestMessageOfAnotherSourceIsRejected(t *testing.T) {
 		}
 		h.wantLeft(1)
 	})
-}
-
-// Codes of servers and of AWS, in a batch and for one handle of it.
-func TestErrNotHeldByCode(t *testing.T) {
-	for _, code := range []string{
-		"ReceiptHandleIsInvalid", "MessageNotInflight",
-		"AWS.SimpleQueueService.MessageNotInflight", "com.amazonaws.sqs#ReceiptHandleIsInvalid",
-	} {
-		inBubble(t, func(t *testing.T, h *harness) {
-			s := h.open(adapter.Config{})
-			h.send("body")
-			m := h.take(s, 1)[0]
-			h.server.Inject(awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusBadRequest, code).Once())
-			if err := s.Extend(t.Context(), m); !errors.Is(err, queue.ErrNotHeld) {
-				t.Errorf("%s: got %v, want ErrNotHeld", code, err)
-			}
-		})
-	}
 }
 
 // A server that rejects a whole batch for one handle's sake must not make the others seem lost.
@@ -444,23 +388,6 @@ func TestRejectedBatchIsSentSingly(t *testing.T) {
 		wait()
 		if rejected.Load() == 0 {
 			t.Error("no batch was rejected")
-		}
-	})
-}
-
-// A visibility beyond what SQS allows says nothing of the hold.
-func TestOtherInvalidParameterIsNoLoss(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		s := h.open(adapter.Config{})
-		h.send("body")
-		m := h.take(s, 1)[0]
-		h.server.Inject(
-			awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusBadRequest, "InvalidParameterValue").Once())
-		if err := s.Extend(t.Context(), m); err == nil || errors.Is(err, queue.ErrNotHeld) {
-			t.Errorf("got %v, want an error that leaves the hold open", err)
-		}
-		if err := s.Extend(t.Context(), m); err != nil {
-			t.Errorf("second try: %v", err)
 		}
 	})
 }

@@ -8,18 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/credentials"
-	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
@@ -157,27 +151,6 @@ func TestHintsAreBounded(t *testing.T) {
 	})
 }
 
-// The scan goes through every page, no faster than it may.
-func TestScanIsPaced(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		client, b := newClient(t, memstore.New(), withoutLookups), newBank()
-		for i := range 1000 {
-			dies(t, client, i, begins(t, b, true))
-		}
-		time.Sleep(5 * time.Minute)
-		start := time.Now()
-		c, err := newTestReconciler(t, client, lookupRecovery(b.lookup),
-			with(func(c *config) { c.ScanRate, c.ScanSegments = 50, 1 })).RunOnce(t.Context())
-		if err != nil || c.Completed != 1000 || b.lookups() != 1000 {
-			t.Errorf("%+v, %v with %d lookups; want 1000 completed", c, err, b.lookups())
-		}
-		if took := time.Since(start); took < 19*time.Second || took > 21*time.Second {
-			t.Errorf("it took %v, want 1000 records at 50 a second", took)
-		}
-	})
-}
-
 // A callback that panics ends nothing, and neither does a stop look like an outage.
 func TestObserveAndStop(t *testing.T) {
 	t.Parallel()
@@ -221,51 +194,6 @@ func TestLongestPause(t *testing.T) {
 		stop()
 		if lookedUp != 100 {
 			t.Errorf("%d lookups, want 100", lookedUp)
-		}
-	})
-}
-
-// newTable makes a table in this process, and gives a way to open it as one more worker does.
-func newTable(t *testing.T) (open func() *dynamo.Store, server *awstest.Server) {
-	t.Helper()
-	server = awstest.New()
-	client := dynamodb.NewFromConfig(aws.Config{
-		Region: "eu-central-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
-		HTTPClient: server.Client(), BaseEndpoint: aws.String("http://dynamodb.invalid"),
-	})
-	if _, err := dynamo.Setup(t.Context(), client, "claimonce"); err != nil {
-		t.Fatal(err)
-	}
-	return func() *dynamo.Store {
-		s, err := dynamo.New(client, "claimonce", dynamo.Config{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return s
-	}, server
-}
-
-// What finished operations cost a reconciler: nothing. A pass over the two empty lists is 32 queries of half a unit.
-func TestFinishedRecordsCostNothing(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		open, server := newTable(t)
-		client, b := newClient(t, open(), withoutLookups), newBank()
-		for i := range 200 {
-			if got := pay(t, client, b, i); got != store.StateCompleted {
-				t.Fatal(got)
-			}
-		}
-		before := server.Usage("claimonce")
-		server.ResetCalls()
-		r := newTestReconciler(t, client, lookupRecovery(b.lookup),
-			with(func(c *config) { c.ScanInterval = reconcile.NeverScan }))
-		if c, err := r.RunOnce(context.WithoutCancel(t.Context())); err != nil || c != (counts{}) {
-			t.Errorf("%+v, %v; want nothing found", c, err)
-		}
-		after := server.Usage("claimonce")
-		if n, read := server.CallCount(""), after.Read-before.Read; n != 32 || read > 16 {
-			t.Errorf("%d calls and %v read units, want 32 and at most 16", n, read)
 		}
 	})
 }

@@ -3,10 +3,8 @@ package reconcile_test
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -153,86 +151,4 @@ func (s *faultySegment) List(ctx context.Context, q store.Query) (store.Page, er
 		panic("a fault of the store")
 	}
 	return s.Store.List(ctx, q)
-}
-
-// dice are shared by all that happens in a chaos test.
-type dice struct {
-	mu  sync.Mutex
-	rnd *rand.Rand
-}
-
-func newDice(seed uint64) *dice { return &dice{rnd: rand.New(rand.NewPCG(seed, 7))} }
-
-func (d *dice) n(n int) int {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.rnd.IntN(n)
-}
-
-func (d *dice) seconds(most int) time.Duration {
-	return time.Duration(d.n(most*1000)) * time.Millisecond
-}
-
-// flakyStore is a way to a store on which calls and responses are lost, responses are slow, and writes land long after
-// their callers have given up.
-type flakyStore struct {
-	*memstore.Store
-
-	dice    *dice
-	mu      sync.Mutex
-	healthy bool
-}
-
-func (s *flakyStore) heal() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.healthy = true
-}
-
-func (s *flakyStore) isHealthy() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.healthy
-}
-
-// Load implements [store.Store].
-func (s *flakyStore) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
-	if !s.isHealthy() && s.dice.n(30) == 0 {
-		return store.Record{}, errDown
-	}
-	return s.Store.Load(ctx, key)
-}
-
-// CompareAndSwap implements [store.Store].
-func (s *flakyStore) CompareAndSwap(
-	ctx context.Context, key dedupe.Key, expect store.Precondition, next store.Record,
-) (store.Record, error) {
-	next = next.Clone()
-	lands := func() (store.Record, error) {
-		return s.Store.CompareAndSwap(context.WithoutCancel(ctx), key, expect, next)
-	}
-	if s.isHealthy() {
-		return lands()
-	}
-	switch s.dice.n(30) {
-	case 0: // never arrives
-		return store.Record{}, errDown
-	case 1, 2: // the response is lost
-		_, _ = lands()
-		return store.Record{}, errDown
-	case 3, 4: // arrives when nobody waits any more
-		time.AfterFunc(s.dice.seconds(300), func() { _, _ = lands() })
-		return store.Record{}, errDown
-	case 5, 6: // the response takes longer than a lease, perhaps
-		current, err := lands()
-		t := time.NewTimer(s.dice.seconds(100))
-		defer t.Stop()
-		select {
-		case <-t.C:
-			return current, err
-		case <-ctx.Done():
-			return store.Record{}, ctx.Err()
-		}
-	}
-	return lands()
 }

@@ -10,11 +10,16 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
@@ -157,4 +162,24 @@ func TestCountingAHundredThousandListedRecordsIsCheap(t *testing.T) {
 			}
 		}
 	})
+}
+
+// newTable makes a table in this process, and gives a way to open it as one more worker does.
+func newTable(t *testing.T) (open func() *dynamo.Store, server *awstest.Server) {
+	t.Helper()
+	server = awstest.New()
+	client := dynamodb.NewFromConfig(aws.Config{
+		Region: "eu-central-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		HTTPClient: server.Client(), BaseEndpoint: aws.String("http://dynamodb.invalid"),
+	})
+	if _, err := dynamo.Setup(t.Context(), client, "claimonce"); err != nil {
+		t.Fatal(err)
+	}
+	return func() *dynamo.Store {
+		s, err := dynamo.New(client, "claimonce", dynamo.Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}, server
 }

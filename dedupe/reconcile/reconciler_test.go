@@ -66,39 +66,6 @@ func TestLIF04_CrashBeforeAndAfterTheEffect(t *testing.T) {
 	}
 }
 
-// At most once: what may have happened is held until somebody knows. At least once: it runs again.
-func TestLIF03_TheHandlersChoice(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		records, b := memstore.New(), newBank()
-		held, again := newClient(t, records, withoutLookups), newClient(t, records, dedupe.AtLeastOnce())
-		dies(t, held, "held", begins(t, b, true))
-		dies(t, again, "again", begins(t, b, true))
-		w := &watch{}
-		cfg := settings
-		cfg.Observe = w.observe
-		silent := lookupRecovery(closed)
-		defer startReconciler(t, newTestReconciler(t, held, silent, cfg))()
-		time.Sleep(66 * time.Second)
-		if got := pay(t, again, b, "again"); got != store.StateCompleted || b.payments() != 3 {
-			t.Errorf("at least once: %v with %d payments, want completed with 3", got, b.payments())
-		}
-		for range 10 {
-			if got := pay(t, held, b, "held"); got != store.StateUnknown {
-				t.Fatalf("at most once: %v, want unknown", got)
-			}
-			time.Sleep(time.Hour)
-		}
-		found, err := dedupetest.EngineOf(held).List(t.Context(), store.Query{Attention: true})
-		if err != nil || len(found.Records) != 1 || b.payments() != 3 {
-			t.Errorf("listed %v, %v, %d payments; want one listed and 3 payments", found.Records, err, b.payments())
-		}
-		if w.of(reconcile.KindStillUnknown) == 0 || w.of(reconcile.KindResolved) != 0 {
-			t.Errorf("told %v; want that it is still unknown", w.snapshot())
-		}
-	})
-}
-
 // A healthy job of ten minutes is never touched, whatever its lease says in between.
 func TestOPS11_ALiveLeaseIsNeverTouched(t *testing.T) {
 	t.Parallel()

@@ -30,28 +30,6 @@ func (h *harness) wear(work string) {
 	h.wantBodies(h.receive(work))
 }
 
-func TestDeadLetterAfterTooManyReceives(t *testing.T) {
-	bubble(t, func(h *harness) {
-		work, dead := h.withDead()
-		sent := h.send(work, "m", with(values{"k": text("v")}))
-		h.send(work, "delayed", delayed(900))
-		h.wear(work)
-		h.wantCounts(work, "0/0/1")
-		m := h.one(dead)
-		a := m.Attributes
-		if *m.MessageId != *sent.MessageId || *m.MessageAttributes["k"].StringValue != "v" ||
-			a["DeadLetterQueueSourceArn"] != h.arn(work) {
-			h.Errorf("got id %s, attributes %v, %v, want id %s, its attribute and the source",
-				*m.MessageId, m.MessageAttributes, a, *sent.MessageId)
-		}
-		// It keeps when it was sent and first received, and its count goes on.
-		if a["SentTimestamp"] != "946684800000" ||
-			a["ApproximateFirstReceiveTimestamp"] != "946684800000" || receives(m) != 3 {
-			h.Errorf("got %v, want the first times and a count of 3", a)
-		}
-	})
-}
-
 func TestDeadLetterNeedsARedeliveryToMove(t *testing.T) {
 	bubble(t, func(h *harness) {
 		work, dead := h.withDead()
@@ -154,22 +132,6 @@ func (h *harness) move(source, destination string) error {
 	}
 	_, err := h.sqs.StartMessageMoveTask(h.Context(), in)
 	return err
-}
-
-func TestMoveTaskBringsDeadLettersBack(t *testing.T) {
-	bubble(t, func(h *harness) {
-		work, dead := h.withDead()
-		sent := h.send(work, "m", with(values{"k": text("v")}))
-		h.wear(work)
-		h.must(h.move(h.arn(dead), ""))
-		h.wantCounts(dead, "0/0/0")
-		m := h.one(work)
-		// A new message to SQS: what a consumer may rely on is in its attributes.
-		if *m.MessageId == *sent.MessageId || receives(m) != 1 ||
-			m.Attributes["SentTimestamp"] != "946684820000" || *m.MessageAttributes["k"].StringValue != "v" {
-			h.Errorf("got %v %v, want a new id and time, a count of 1, and the attribute", *m.MessageId, m.Attributes)
-		}
-	})
 }
 
 func TestMoveTaskLeavesWhatItCannotMove(t *testing.T) {

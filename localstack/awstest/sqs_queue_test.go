@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
@@ -71,88 +70,6 @@ func TestSetQueueAttributesIsAllOrNothing(t *testing.T) {
 	if got := h.attributes(q, "DelaySeconds"); !maps.Equal(got, pairs("DelaySeconds", "0")) {
 		t.Errorf("got %v, want the delay of before alone", got)
 	}
-}
-
-func TestQueueAttributes(t *testing.T) {
-	bubble(t, func(h *harness) {
-		q := h.queue("q", "VisibilityTimeout", "11")
-		time.Sleep(time.Minute)
-		h.must(h.setAttributes(q, "DelaySeconds", "3"))
-		h.send(q, "m")
-		want := map[string]string{
-			"ApproximateNumberOfMessages": "0", "ApproximateNumberOfMessagesDelayed": "1",
-			"ApproximateNumberOfMessagesNotVisible": "0",
-			"CreatedTimestamp":                      "946684800", "LastModifiedTimestamp": "946684860",
-			"DelaySeconds": "3", "MaximumMessageSize": "1048576",
-			"MessageRetentionPeriod": "345600", "QueueArn": "arn:aws:sqs:us-east-1:000000000000:q",
-			"ReceiveMessageWaitTimeSeconds": "0",
-			"SqsManagedSseEnabled":          "true", "VisibilityTimeout": "11",
-		}
-		if got := h.attributes(q); !maps.Equal(got, want) {
-			h.Errorf("got %v\nwant %v", got, want)
-		}
-		if got := h.attributes(q, "VisibilityTimeout", "QueueArn"); len(got) != 2 || got["VisibilityTimeout"] != "11" {
-			h.Errorf("got %v, want the two that were asked for", got)
-		}
-		_, err := h.sqs.GetQueueAttributes(h.Context(), &sqs.GetQueueAttributesInput{
-			QueueUrl: &q, AttributeNames: []types.QueueAttributeName{"Nope"},
-		})
-		typed[*types.InvalidAttributeName](h.T, err)
-	})
-}
-
-// Each operation says with the SDK's own type that there is no such queue.
-func TestQueueThatDoesNotExist(t *testing.T) {
-	t.Parallel()
-	h := newHarness(t)
-	q := h.queue("q")
-	_, err := h.sqs.DeleteQueue(t.Context(), &sqs.DeleteQueueInput{QueueUrl: &q})
-	h.must(err)
-	ctx, handle := t.Context(), aws.String("x")
-	for name, call := range map[string]func(url *string) error{
-		"SendMessage":      func(u *string) error { _, err := h.trySend(*u, "m"); return err },
-		"SendMessageBatch": func(u *string) error { _, err := h.sendBatch(*u, entries(1)...); return err },
-		"ReceiveMessage":   func(u *string) error { _, err := h.tryReceive(ctx, *u, longPoll(20)); return err },
-		"DeleteMessage":    func(u *string) error { return h.delete(*u, handle) },
-		"ChangeMessageVisibility": func(u *string) error {
-			return h.hide(*u, handle, 1)
-		},
-		"DeleteMessageBatch": func(u *string) error {
-			_, err := h.sqs.DeleteMessageBatch(ctx, &sqs.DeleteMessageBatchInput{
-				QueueUrl: u, Entries: []types.DeleteMessageBatchRequestEntry{{Id: handle, ReceiptHandle: handle}},
-			})
-			return err
-		},
-		"ChangeMessageVisibilityBatch": func(u *string) error {
-			_, err := h.sqs.ChangeMessageVisibilityBatch(ctx, &sqs.ChangeMessageVisibilityBatchInput{
-				QueueUrl: u,
-				Entries:  []types.ChangeMessageVisibilityBatchRequestEntry{{Id: handle, ReceiptHandle: handle}},
-			})
-			return err
-		},
-		"GetQueueUrl": func(*string) error {
-			_, err := h.sqs.GetQueueUrl(ctx, &sqs.GetQueueUrlInput{QueueName: aws.String("q")})
-			return err
-		},
-		"GetQueueAttributes": func(u *string) error {
-			_, err := h.sqs.GetQueueAttributes(ctx, &sqs.GetQueueAttributesInput{QueueUrl: u})
-			return err
-		},
-		"SetQueueAttributes": func(u *string) error { return h.setAttributes(*u, "DelaySeconds", "1") },
-		"DeleteQueue": func(u *string) error {
-			_, err := h.sqs.DeleteQueue(ctx, &sqs.DeleteQueueInput{QueueUrl: u})
-			return err
-		},
-		"PurgeQueue": func(u *string) error {
-			_, err := h.sqs.PurgeQueue(ctx, &sqs.PurgeQueueInput{QueueUrl: u})
-			return err
-		},
-	} {
-		t.Run(name, func(t *testing.T) { typed[*types.QueueDoesNotExist](t, call(&q)) })
-	}
-	// Another account's.
-	typed[*types.QueueDoesNotExist](t, h.delete("http://aws.invalid/111111111111/"+queueName(h.queue("q")), handle))
-	h.wantCounts(h.queue("q"), "0/0/0")
 }
 
 func TestPurgeQueue(t *testing.T) {

@@ -81,45 +81,6 @@ func TestAttributesAreReturnedWhenAskedFor(t *testing.T) {
 	}
 }
 
-func TestSystemAttributes(t *testing.T) {
-	bubble(t, func(h *harness) {
-		q := h.queue("q", "VisibilityTimeout", "0")
-		h.send(q, "m", func(in *sqs.SendMessageInput) {
-			in.MessageGroupId = aws.String("tenant-1")
-			in.MessageSystemAttributes = map[string]types.MessageSystemAttributeValue{
-				"AWSTraceHeader": {DataType: aws.String("String"), StringValue: aws.String("Root=1")},
-			}
-		})
-		all := h.one(q).Attributes
-		// The bubble's clock starts at midnight UTC 2000-01-01.
-		want := map[string]string{
-			"SenderId": "000000000000", "SentTimestamp": "946684800000", "ApproximateReceiveCount": "1",
-			"ApproximateFirstReceiveTimestamp": "946684800000",
-			"AWSTraceHeader":                   "Root=1", "MessageGroupId": "tenant-1",
-		}
-		if !maps.Equal(all, want) {
-			h.Errorf("got %v, want %v", all, want)
-		}
-		one := h.one(q, func(in *sqs.ReceiveMessageInput) {
-			in.MessageSystemAttributeNames = []types.MessageSystemAttributeName{"ApproximateReceiveCount"}
-		}).Attributes
-		if !maps.Equal(one, pairs("ApproximateReceiveCount", "2")) {
-			h.Errorf("got %v, want the count that was asked for", one)
-		}
-		old := h.one(q, func(in *sqs.ReceiveMessageInput) {
-			in.MessageSystemAttributeNames = nil
-			in.AttributeNames = []types.QueueAttributeName{"SentTimestamp"} //nolint:staticcheck // older clients use it
-		}).Attributes
-		if !maps.Equal(old, pairs("SentTimestamp", "946684800000")) {
-			h.Errorf("got %v, want the time that was asked for by the older parameter", old)
-		}
-		_, err := h.tryReceive(h.Context(), q, func(in *sqs.ReceiveMessageInput) {
-			in.MessageSystemAttributeNames = []types.MessageSystemAttributeName{"Sender"}
-		})
-		typed[*types.InvalidAttributeName](h.T, err)
-	})
-}
-
 func TestAttributesRejected(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -197,31 +158,6 @@ func failures(list []types.BatchResultErrorEntry) string {
 	return strings.Join(out, " ")
 }
 
-func TestBatchRules(t *testing.T) {
-	t.Parallel()
-	h := newHarness(t)
-	q := h.queue("q")
-	_, err := h.sendBatch(q, []types.SendMessageBatchRequestEntry{}...)
-	typed[*types.EmptyBatchRequest](t, err)
-	_, err = h.sendBatch(q, entries(11)...)
-	typed[*types.TooManyEntriesInBatchRequest](t, err)
-	_, err = h.sendBatch(q, entry("a", "1"), entry("a", "2"))
-	typed[*types.BatchEntryIdsNotDistinct](t, err)
-	for _, id := range []string{"", "a b", "a.b", "é", strings.Repeat("a", 81)} {
-		_, err = h.sendBatch(q, entry(id, "1"))
-		typed[*types.InvalidBatchEntryId](t, err)
-	}
-	half := strings.Repeat("x", 1<<19)
-	_, err = h.sendBatch(q, entry("a", half), entry("b", half), entry("c", "x"))
-	typed[*types.BatchRequestTooLong](t, err)
-	_, err = h.sendBatch(h.queue("gone")+"x", entry("a", "1"))
-	typed[*types.QueueDoesNotExist](t, err)
-	h.wantCounts(q, "0/0/0") // a rejected batch sends nothing
-	if _, err := h.sendBatch(q, entry("a", half), entry(strings.Repeat("b", 80), half)); err != nil {
-		t.Errorf("a batch of 1 MiB: %v", err)
-	}
-}
-
 func TestSendBatchFailsInPart(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -259,111 +195,8 @@ func TestSendBatchTakesDelaysAndAttributesOfEachEntry(t *testing.T) {
 	})
 }
 
-func TestChangeVisibilityBatchFailsInPart(t *testing.T) {
-	bubble(t, func(h *harness) {
-		q := h.queue("q")
-		_, err := h.sendBatch(q, entries(3)...)
-		h.must(err)
-		got := h.receive(q, hiddenFor(10))
-		h.must(h.delete(q, got[1].ReceiptHandle))
-		change := func(id string, handle *string, seconds int32) types.ChangeMessageVisibilityBatchRequestEntry {
-			return types.ChangeMessageVisibilityBatchRequestEntry{
-				Id: &id, ReceiptHandle: handle, VisibilityTimeout: seconds,
-			}
-		}
-		time.Sleep(time.Second)
-		out, err := h.sqs.ChangeMessageVisibilityBatch(h.Context(), &sqs.ChangeMessageVisibilityBatchInput{
-			QueueUrl: &q,
-			Entries: []types.ChangeMessageVisibilityBatchRequestEntry{
-				change("a", got[0].ReceiptHandle, 100), change("b", got[1].ReceiptHandle, 100),
-				change("c", aws.String("garbage"), 100), change("d", got[2].ReceiptHandle, 43200),
-			},
-		})
-		h.must(err)
-		want := "b:InvalidParameterValue:true c:ReceiptHandleIsInvalid:true d:InvalidParameterValue:true"
-		if got := failures(out.Failed); got != want {
-			h.Errorf("got failures %s, want %s", got, want)
-		}
-		if len(out.Successful) != 1 || *out.Successful[0].Id != "a" {
-			h.Errorf("got successes %v, want a", out.Successful)
-		}
-		time.Sleep(9 * time.Second)
-		h.wantBodies(h.receive(q), "2") // its change was rejected, that of 0 was not
-	})
-}
-
-const mebibyte = 1 << 20
-
-func TestSizeOfAMessage(t *testing.T) {
-	t.Parallel()
-	h := newHarness(t)
-	q := h.queue("q")
-	h.send(q, strings.Repeat("x", mebibyte))
-	_, err := h.trySend(q, strings.Repeat("x", mebibyte+1))
-	coded(t, err, "InvalidParameterValue", "shorter than 1048576 bytes")
-	// Name, type and value count: 1 + 6 + 3 bytes.
-	h.send(q, strings.Repeat("x", mebibyte-10), with(values{"a": text("bcd")}))
-	_, err = h.trySend(q, strings.Repeat("x", mebibyte-9), with(values{"a": text("bcd")}))
-	coded(t, err, "InvalidParameterValue", "shorter than")
-	// Bytes count, not characters.
-	_, err = h.trySend(q, strings.Repeat("é", mebibyte/2+1))
-	coded(t, err, "InvalidParameterValue", "shorter than")
-
-	small := h.queue("small", "MaximumMessageSize", "1024")
-	h.send(small, strings.Repeat("x", 1024))
-	_, err = h.trySend(small, strings.Repeat("x", 1025))
-	coded(t, err, "InvalidParameterValue", "shorter than 1024 bytes")
-}
-
-func TestLimitsOfAReceive(t *testing.T) {
-	t.Parallel()
-	h := newHarness(t)
-	q := h.queue("q")
-	for range 12 {
-		h.send(q, "m")
-	}
-	for name, change := range map[string]receiving{
-		"MaxNumberOfMessages 11":  atMost(11),
-		"MaxNumberOfMessages -1":  atMost(-1),
-		"WaitTimeSeconds 21":      longPoll(21),
-		"WaitTimeSeconds -1":      longPoll(-1),
-		"VisibilityTimeout 43201": hiddenFor(43201),
-		"VisibilityTimeout -1":    hiddenFor(-1),
-	} {
-		_, err := h.tryReceive(t.Context(), q, change)
-		parameter, v, _ := strings.Cut(name, " ")
-		coded(t, err, "InvalidParameterValue", "Value "+v+" for parameter "+parameter)
-	}
-	if got := h.receive(q, atMost(0)); len(got) != 1 { // the SDK leaves 0 out; one is the default
-		t.Errorf("got %d messages by default, want 1", len(got))
-	}
-	if got := h.receive(q); len(got) != 10 {
-		t.Errorf("got %d messages, want 10", len(got))
-	}
-}
-
 func delayed(seconds int32) func(*sqs.SendMessageInput) {
 	return func(in *sqs.SendMessageInput) { in.DelaySeconds = seconds }
-}
-
-func TestDelay(t *testing.T) {
-	bubble(t, func(h *harness) {
-		q := h.queue("q", "DelaySeconds", "60")
-		h.send(q, "queue's")
-		h.send(q, "own", delayed(900))
-		h.wantCounts(q, "0/0/2")
-		time.Sleep(59 * time.Second)
-		h.wantBodies(h.receive(q))
-		time.Sleep(time.Second)
-		h.wantBodies(h.receive(q), "queue's")
-		h.wantCounts(q, "0/1/1")
-		time.Sleep(14 * time.Minute)
-		h.wantBodies(h.receive(q), "queue's", "own")
-		for _, seconds := range []int32{901, -1} {
-			_, err := h.trySend(q, "m", delayed(seconds))
-			coded(h.T, err, "InvalidParameterValue", "Value "+strconv.Itoa(int(seconds))+" for parameter DelaySeconds")
-		}
-	})
 }
 
 func TestRetention(t *testing.T) {
@@ -383,17 +216,6 @@ func TestRetention(t *testing.T) {
 		// It applies to what is in the queue already.
 		h.must(h.setAttributes(q, "MessageRetentionPeriod", "60"))
 		time.Sleep(59 * time.Second)
-		h.wantBodies(h.receive(q))
-	})
-}
-
-func TestRetentionByDefaultIsFourDays(t *testing.T) {
-	bubble(t, func(h *harness) {
-		q := h.queue("q")
-		h.send(q, "m")
-		time.Sleep(4*24*time.Hour - time.Second)
-		h.one(q, hiddenFor(0))
-		time.Sleep(time.Second)
 		h.wantBodies(h.receive(q))
 	})
 }

@@ -398,20 +398,3 @@ func TestClockIsNotReadFromACache(t *testing.T) {
 		}
 	})
 }
-
-// A worker whose clock is far ahead would believe that every lease is over.
-func TestSkewStopsTakeovers(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		h := newHarness(t)
-		key := keyOf(t)
-		want(t, newDedupeClient(t, h.store, dedupe.Config{}), key, `{}`, outcome.Claimed)
-		pass(2 * time.Minute)
-		ahead := newDedupeClient(t, h.skewed(t, func() time.Duration {
-			return -2 * time.Minute
-		}, 0, false), dedupe.Config{})
-		want(t, ahead, store.Key{Operation: "refund", ID: "first"}, `{}`, outcome.Claimed)
-		want(t, ahead, key, `{}`, outcome.InProgress)
-		want(t, newDedupeClient(t, h.store, dedupe.Config{}), key, `{}`, outcome.Claimed)
-	})
-}

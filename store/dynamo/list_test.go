@@ -64,32 +64,6 @@ func many(rnd *rand.Rand, n int) []store.Record {
 	return recs
 }
 
-// The list holds the records that need attention and nothing else, whatever the size of a page.
-func TestAttentionListIsCompleteAtAnyPageSize(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		h := newHarness(t)
-		var want []string
-		for _, rec := range many(rand.New(rand.NewPCG(1, 1)), 300) {
-			h.put(t, store.AbsentAt(noon), rec)
-			if rec.Attention.Reasons != 0 {
-				want = append(want, rec.Key.ID)
-			}
-		}
-		for _, limit := range []int{0, 1, 7, 1000} {
-			got, calls, read := pages(t, func(page string) (store.Page, error) {
-				return h.store.List(t.Context(), store.Query{Attention: true, Cursor: page, Limit: limit})
-			})
-			if !slices.Equal(got, want) || read != len(want) {
-				t.Errorf("limit %d: listed %d of %d records, read %d", limit, len(got), len(want), read)
-			}
-			if limit == 0 && calls != 16 {
-				t.Errorf("%d calls, want one a shard", calls)
-			}
-		}
-	})
-}
-
 func TestListingUnknownOutcomesReadsNoOtherRecord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

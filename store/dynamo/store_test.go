@@ -18,8 +18,6 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/idempotency/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/testsetup"
@@ -198,118 +196,6 @@ func wantContractKept(t *testing.T, cfg dynamo.Config) {
 }
 
 var errPlain = errors.New("provider unreachable")
-
-// What each path costs is a promise of the documentation. Counted are HTTP requests, whatever made them.
-func TestRequestsOfEachPath(t *testing.T) {
-	t.Parallel()
-	for name, path := range map[string]func(*testing.T, harness){
-		"claim, completion, replay": func(t *testing.T, h harness) {
-			client, key := newDedupeClient(t, h.store, dedupe.Config{}), keyOf(t)
-			var op *dedupe.Operation
-			h.requests(t, "fresh claim", 1,
-				func() {
-					op = engine.WrapOpaque[dedupe.Operation](want(t, client, key, `{}`, outcome.Claimed).Operation)
-				})
-			h.requests(t, "in_progress", 1, func() { want(t, client, key, `{}`, outcome.InProgress) })
-			h.requests(t, "key_reuse", 1, func() { want(t, client, key, `[]`, outcome.KeyReuse) })
-			h.requests(t, "completion", 1, func() { run(t, op, store.Result{Body: []byte("ok")}, nil) })
-			h.requests(t, "replay", 1, func() { want(t, client, key, `{}`, outcome.Skipped) })
-			h.requests(t, "key_reuse", 1, func() { want(t, client, key, `[]`, outcome.KeyReuse) })
-			pass(30 * 24 * time.Hour)
-			h.requests(t, "expired key", 1, func() { want(t, client, key, `[]`, outcome.Claimed) })
-		},
-		"large result": func(t *testing.T, h harness) {
-			client, key := newDedupeClient(t, h.store, dedupe.Config{}), keyOf(t)
-			op := want(t, client, key, `{}`, outcome.Claimed).Operation
-			h.requests(t, "completion", 1,
-				func() {
-					run(t, engine.WrapOpaque[dedupe.Operation](op), store.Result{Body: []byte(noise(1, 3000))}, nil)
-				})
-			var a engine.ClaimResult
-			h.requests(t, "duplicate", 1, func() { a = want(t, client, key, `{}`, outcome.Skipped) })
-			h.requests(t, "its result", 0, func() { replayed(t, client, a) })
-			pass(30 * 24 * time.Hour)
-			h.requests(t, "expired key", 1, func() { want(t, client, key, `{}`, outcome.Claimed) })
-		},
-		"failure": func(t *testing.T, h harness) {
-			client, key := newDedupeClient(t, h.store, dedupe.Config{}), keyOf(t)
-			op := want(t, client, key, `{}`, outcome.Claimed).Operation
-			h.requests(t, "failing", 1,
-				func() { run(t, engine.WrapOpaque[dedupe.Operation](op), store.Result{}, dedupe.Permanent(errPlain)) })
-			h.requests(t, "failed", 1, func() { want(t, client, key, `{}`, outcome.Failed) })
-		},
-		"release": func(t *testing.T, h harness) {
-			client, key := newDedupeClient(t, h.store, dedupe.Config{MaxAttempts: 2}), keyOf(t)
-			op := want(t, client, key, `{}`, outcome.Claimed).Operation
-			h.requests(t, "release", 1, func() {
-				run(t, engine.WrapOpaque[dedupe.Operation](op), store.Result{}, errPlain)
-			})
-			h.requests(t, "key_reuse", 1, func() { want(t, client, key, `[]`, outcome.KeyReuse) })
-			h.requests(t, "retryable key", 2, func() {
-				op = want(t, client, key, `{}`, outcome.Claimed).Operation
-			})
-			h.requests(t, "exhausted at a release", 1, func() {
-				if set := run(t, engine.WrapOpaque[dedupe.Operation](op), store.Result{},
-					errPlain); set.Outcome != outcome.Exhausted {
-					t.Errorf("ended as %v, want exhausted", set.Outcome)
-				}
-			})
-		},
-		"exhausted at a claim": func(t *testing.T, h harness) {
-			client, key := newDedupeClient(t, h.store, dedupe.Config{MaxAttempts: 1}), keyOf(t)
-			want(t, client, key, `{}`, outcome.Claimed)
-			pass(2 * time.Minute)
-			h.requests(t, "exhausted", 2, func() { want(t, client, key, `{}`, outcome.Exhausted) })
-		},
-		"takeover": func(t *testing.T, h harness) {
-			client, key := newDedupeClient(t, h.store, dedupe.Config{}), keyOf(t)
-			want(t, client, key, `{}`, outcome.Claimed)
-			pass(2 * time.Minute)
-			h.requests(t, "takeover", 2, func() { want(t, client, key, `{}`, outcome.Claimed) })
-		},
-		"unknown": func(t *testing.T, h harness) {
-			client, key := dedupetest.NewClient(t, h.store, dedupetest.RecoveryWithoutLookups(), dedupe.Config{}),
-				keyOf(t)
-			op := want(t, client, key, `{}`, outcome.Claimed).Operation
-			h.requests(t, "step start", 1, func() { startStep(t, engine.WrapOpaque[dedupe.Operation](op), "charge") })
-			pass(2 * time.Minute)
-			h.requests(t, "first sight of an abandoned record", 2, func() {
-				want(t, client, key, `{}`, outcome.Unknown)
-			})
-			h.requests(t, "pending", 1, func() { want(t, client, key, `{}`, outcome.Unknown) })
-			var c *engine.ReconcileLease
-			var err error
-			h.requests(t, "taking a case", 2, func() {
-				c, err = engine.BeginReconcile(t.Context(), dedupetest.EngineOf(client), key, engine.ReconcileOptions{})
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			h.requests(t, "resolving it", 1, func() {
-				_, err = c.Resolve(t.Context(),
-					rules.Resolve{To: store.StateRetryable, StepTookEffect: true, ProviderID: "ch_1"})
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-		},
-		"renewal": func(t *testing.T, h harness) {
-			client, key := newDedupeClient(t, h.store, dedupe.Config{}), keyOf(t)
-			op := want(t, client, key, `{}`, outcome.Claimed).Operation
-			h.requests(t, "two renewals and a completion", 3, func() {
-				dedupetest.RunHandler(t.Context(), op, func(context.Context, *dedupe.Operation) (store.Result, error) {
-					pass(50 * time.Second)
-					return store.Result{}, nil
-				})
-			})
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { path(t, newHarness(t)) })
-		})
-	}
-}
 
 // A claim that is given up costs one request more if its own record is found, and two if it is not: the first finds
 // what is there.

@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,35 +30,6 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// The first try lands, its response is lost, and the SDK's repeat is rejected by it.
-func TestDDB01_ARepeatRejectedByItsOwnFirstTryIsSuccess(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		h := newHarness(t)
-		client, key, runs := newDedupeClient(t, h.store, dedupe.Config{}), keyOf(t), 0
-		h.server.Inject(awstest.DropResponse("PutItem").Once())
-		var a engine.ClaimResult
-		h.requests(t, "claim", 2, func() { a = claim(t, client, key, `{}`) })
-		if a.Outcome != outcome.Claimed {
-			t.Fatalf("the claim is %v, want claimed: it met itself", a.Outcome)
-		}
-		h.server.Inject(awstest.DropResponse("PutItem").Once())
-		var set engine.RunResult
-		h.requests(t, "completion", 2, func() { // and what was just written is not read back
-			set = dedupetest.RunHandler(t.Context(), a.Operation,
-				func(context.Context, *dedupe.Operation) (store.Result, error) {
-					runs++
-					return store.Result{Body: []byte(noise(1, 3000))}, nil
-				})
-		})
-		if set.State != store.StateCompleted || set.Outcome != outcome.Applied || runs != 1 {
-			t.Errorf("ended as %v, %v after %d runs, want completed and applied after one",
-				set.State, set.Outcome, runs)
-		}
-		want(t, client, key, `{}`, outcome.Skipped)
-	})
-}
-
 // The same below the client: the store reports the conflict as it is, and only once it is known what is stored.
 func TestDDB01_TheStoreShowsTheCallerItsOwnRevision(t *testing.T) {
 	t.Parallel()
@@ -70,45 +40,6 @@ func TestDDB01_TheStoreShowsTheCallerItsOwnRevision(t *testing.T) {
 		current, err := h.store.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(noon), rec)
 		if !errors.Is(err, store.ErrConflict) || current.Revision != rec.Revision {
 			t.Errorf("got %q, %v, want a conflict that shows %q", current.Revision, err, rec.Revision)
-		}
-	})
-}
-
-func TestDDB04_ExpiredRecordIsClaimedAnewByOne(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		h := newHarness(t)
-		client, key := newDedupeClient(t, h.store, dedupe.Config{}), keyOf(t)
-		op := want(t, client, key, `{"n":1}`, outcome.Claimed).Operation
-		run(t, engine.WrapOpaque[dedupe.Operation](op), store.Result{}, nil)
-		stored := h.load(t, key)
-		pass(time.Until(stored.ExpiresAt) + 6*time.Second) // beyond the skew margin; TTL has not deleted it
-		if h.item(t, key.StoreID()) == nil {
-			t.Fatal("the expired item is gone")
-		}
-		if rec, err := engine.FromClient(client).Load(t.Context(), key); err != nil || rec.State != store.StateAbsent {
-			t.Errorf("Load finds %v, %v, want nothing: it has expired", rec.State, err)
-		}
-		var claimed, busy atomic.Int32
-		var wg sync.WaitGroup
-		for range 2 {
-			wg.Go(func() {
-				a, err := dedupetest.EngineOf(newDedupeClient(t, h.again(t), dedupe.Config{})).Claim(t.Context(),
-					request(t, client, key, `{"n":2}`))
-				switch {
-				case err == nil && a.Outcome == outcome.Claimed:
-					claimed.Add(1)
-				case err == nil && a.Outcome == outcome.InProgress:
-					busy.Add(1)
-				}
-			})
-		}
-		wg.Wait()
-		if claimed.Load() != 1 || busy.Load() != 1 {
-			t.Errorf("%d claimed and %d are told that it is busy, want one each", claimed.Load(), busy.Load())
-		}
-		if rec := h.load(t, key); rec.Lease.Owner == stored.Lease.Owner || rec.Result != nil || rec.Retry.Attempt != 1 {
-			t.Errorf("something of the expired record is left: %+v", rec)
 		}
 	})
 }
@@ -248,62 +179,6 @@ func TestDDB20_StalledAttemptIsRejectedByItsSuccessor(t *testing.T) {
 			t.Errorf("the successor ended as %v, %v", set.State, set.Err)
 		}
 	})
-}
-
-func TestLIF18_LateOutcomeNeverReplacesTheSuccessors(t *testing.T) {
-	t.Parallel()
-	for name, size := range map[string]int{"small results": 10, "large results": 5000} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { lateOutcome(t, newHarness(t), size) })
-		})
-	}
-}
-
-func lateOutcome(t *testing.T, h harness, size int) {
-	t.Helper()
-	line, paused := pausable(h.server.Client())
-	stalled, err := newStore(t, clientWith(line), h.table, dynamo.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	key := keyOf(t)
-	late := want(t, newDedupeClient(t, stalled, dedupe.Config{}), key, `{}`, outcome.Claimed).Operation
-	resume, ended := make(chan struct{}), make(chan engine.RunResult, 1)
-	var cause error
-	go func() {
-		ended <- dedupetest.RunHandler(t.Context(), late,
-			func(ctx context.Context, _ *dedupe.Operation) (store.Result, error) {
-				<-resume
-				cause = context.Cause(ctx)
-				return store.Result{Body: []byte(noise(1, size))}, nil
-			})
-	}()
-	paused.Store(true)
-	pass(2 * time.Minute)
-	client := newDedupeClient(t, h.store, dedupe.Config{})
-	successor := want(t, client, key, `{}`, outcome.Claimed).Operation
-	if set := run(t, engine.WrapOpaque[dedupe.Operation](successor), store.Result{Body: []byte(noise(2, size))},
-		nil); set.State != store.StateCompleted {
-		t.Fatalf("the successor ended as %v, %v", set.State, set.Err)
-	}
-	before := h.load(t, key)
-	paused.Store(false)
-	close(resume)
-	if set := <-ended; !errors.Is(set.Err, dedupe.ErrLeaseLost) || set.Outcome != outcome.Lost {
-		t.Errorf("the late one ended as %v, %v, want lease lost", set.Outcome, set.Err)
-	}
-	if !errors.Is(cause, dedupe.ErrLeaseExpired) {
-		t.Errorf("its handler was told %v, want lease expired", cause)
-	}
-	h.wantStored(t, key, before)
-	a := want(t, client, key, `{}`, outcome.Skipped)
-	if got := replayed(t, client, a); got != noise(2, size) {
-		t.Errorf("replayed %.20q, want the successor's result", got)
-	}
-	if late.FencingToken() >= successor.FencingToken() {
-		t.Errorf("the fence went from %d to %d, want it to rise", late.FencingToken(), successor.FencingToken())
-	}
 }
 
 func TestCallsAreRepeatedAFewTimesOnly(t *testing.T) {

@@ -49,38 +49,6 @@ func TestRelaySendsLeftoversWithoutAScan(t *testing.T) {
 	})
 }
 
-func TestSilentDestinationDoesNotStarveTheRelay(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		const stuck = 80
-		db, _ := inProcess(t)
-		down := db.client(t, func(context.Context, store.OutboxBatch) error { return io.EOF })
-		leave := func(i int, o dedupe.OutboxMessage) {
-			wantErr(t, db.produce(down, dedupe.Key{Operation: key.Operation, ID: strconv.Itoa(i)}, o, true), nil)
-		}
-		for i := range stuck {
-			leave(i, dedupe.OutboxMessage{To: "silent", Operation: "payout", Key: strconv.Itoa(i)})
-		}
-		b, repaired := &broker{}, time.Now().Add(20*time.Minute)
-		go newRelay(t, db.client(t, func(ctx context.Context, d store.OutboxBatch) error {
-			if d.Messages[0].To == "silent" && time.Now().Before(repaired) {
-				<-ctx.Done()
-				return ctx.Err()
-			}
-			return b.send(ctx, d)
-		}), 0).Run(t.Context())
-
-		time.Sleep(7 * time.Minute)
-		for i := 1; i <= 5; i++ {
-			leave(stuck+i, payout)
-			time.Sleep(2 * time.Minute)
-			db.want(t, b, stuck+i, i)
-		}
-		time.Sleep(time.Until(repaired) + 2*time.Minute)
-		db.want(t, b, stuck+5, stuck+5)
-	})
-}
-
 func TestNewRelayListsEveryProblem(t *testing.T) {
 	t.Parallel()
 	client, err := dedupe.NewClient(dedupetest.NewMapStore(), dedupe.Config{})

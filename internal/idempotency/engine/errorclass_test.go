@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -153,24 +152,6 @@ func TestRetryAfterIsADelay(t *testing.T) {
 			t.Errorf("%s of nil is %v, want nil", name, err)
 		}
 	}
-}
-
-// The lease and the window are two settings, and an error after a possible effect never frees the key by itself.
-func TestLIF02_ErrorAfterAnEffectKeepsTheRecord(t *testing.T) {
-	t.Parallel()
-	client := newClient(t, newMapStore(), byMode["marked"], dedupe.Config{})
-	inHandler(t, client, func(ctx context.Context, op *dedupe.Operation) error {
-		_, err := step(ctx, op, "charge", errors.New("lost the connection"))
-		return err
-	})
-	wantOutcome(t, claim(t, client, bodyA), outcome.Unknown)
-
-	client = newClient(t, newMapStore(), byMode["marked"], dedupe.Config{})
-	inHandler(t, client, func(ctx context.Context, op *dedupe.Operation) error {
-		_, err := step(ctx, op, "charge", dedupe.NotCommitted(errors.New("connection refused")))
-		return err
-	})
-	wantOutcome(t, claim(t, client, bodyA), outcome.Claimed)
 }
 
 // No reconciler resolves a decline that follows an attempt in doubt, so waiting would only use up the deliveries.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"runtime"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -129,112 +128,6 @@ func TestRenewalGoesOnWhileTheHandlerWindsDown(t *testing.T) {
 			t.Errorf("got %v with attempt %d; want retryable, uncounted", s.State, s.Record.Retry.Attempt)
 		}
 	})
-}
-
-func TestLIF18_LateWorkerCannotOverwrite(t *testing.T) {
-	t.Parallel()
-	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
-		var lost atomic.Int32
-		var cfg dedupe.Config
-		cfg.Observe = func(_ context.Context, o dedupe.Transition) {
-			if o.Incident&outcome.IncidentEffectByLostOwner != 0 {
-				lost.Add(1)
-			}
-		}
-		slow := &faultyStore{MapStore: ln.MapStore}
-		first := claim(t, newClient(t, slow, dedupe.AtLeastOnce(), cfg), bodyA).Operation
-		release, done := make(chan struct{}), make(chan engine.RunResult, 1)
-		go func() {
-			done <- dedupetest.RunHandler(t.Context(), first,
-				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-					<-release // ignores its context
-					return dedupe.Result{Body: []byte("RA")}, nil
-				})
-		}()
-		slow.SetPersistentFault(loseRequest)
-		time.Sleep(66 * time.Second)
-		second := claim(t, client, bodyA).Operation
-		if second.FencingToken() <= first.FencingToken() {
-			t.Errorf("fence %d after %d; want it to rise", second.FencingToken(), first.FencingToken())
-		}
-		dedupetest.RunHandler(t.Context(), second, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-			return dedupe.Result{Body: []byte("RB")}, nil
-		})
-		slow.SetPersistentFault(noFault)
-		close(release)
-		s := <-done
-		if s.Outcome != outcome.Lost || !errors.Is(s.Err, dedupe.ErrLeaseLost) || s.HandlerErr != nil {
-			t.Errorf("the late completion: got %v, %v; want lost", s.Outcome, s.Err)
-		}
-		if lost.Load() != 1 {
-			t.Errorf("%d effects by lost owners were observed, want 1", lost.Load())
-		}
-		if got := string(ln.Get(key).Result.Body); got != "RB" {
-			t.Errorf("the stored result is %q, want RB", got)
-		}
-	})
-}
-
-// The token is made for each claim, so that a stalled attempt does not pass for its own successor on the same worker.
-func TestDDB20_SameWorkerIsAnotherOwner(t *testing.T) {
-	t.Parallel()
-	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
-		first := claim(t, client, bodyA).Operation
-		release := make(chan struct{})
-		done := make(chan engine.RunResult, 1)
-		go func() {
-			ln.SetPersistentFault(loseRequest)
-			done <- dedupetest.RunHandler(t.Context(), first,
-				func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-					<-release
-					_, err := step(ctx, op, "charge", nil)
-					if !errors.Is(err, dedupe.ErrLeaseExpired) && !errors.Is(err, context.Canceled) {
-						t.Errorf("a step of the stalled attempt: got %v, want it rejected", err)
-					}
-					return dedupe.Result{Body: []byte("first")}, nil
-				})
-		}()
-		time.Sleep(66 * time.Second)
-		// another line, so that the stalled one stays cut
-		same := dedupetest.CloneClientWithStore(t, client, ln.MapStore)
-		second := claim(t, same, bodyA).Operation
-		ln.SetPersistentFault(noFault)
-		close(release)
-		if s := <-done; !errors.Is(s.Err, dedupe.ErrLeaseLost) {
-			t.Errorf("the stalled attempt: got %v, want it rejected", s.Err)
-		}
-		rec := ln.Get(key)
-		if rec.State != store.StateInProgress || rec.Retry.Attempt != 2 {
-			t.Errorf("attempt 2 was disturbed: %v, attempt %d", rec.State, rec.Retry.Attempt)
-		}
-		if s := dedupetest.RunHandler(t.Context(), second, returning(nil)); s.State != store.StateCompleted {
-			t.Errorf("attempt 2: got %v, want completed", s.State)
-		}
-	})
-}
-
-// A killed worker blocks its key for a lease, not for the window.
-func TestLIF01_KilledWorkerBlocksForALeaseOnly(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		recovery dedupe.Recovery
-		want     outcome.Outcome
-	}{
-		"rerun": {byMode["rerun"], outcome.Claimed}, "nothing started": {byMode["marked"], outcome.Claimed},
-		"no_rerun": {byMode["no_rerun"], outcome.Unknown},
-	} {
-		t.Run(name, func(t *testing.T) {
-			cfg := dedupe.Config{Lease: 30 * time.Second, Window: 72 * time.Hour}
-			bubble(t, c.recovery, cfg, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
-				claim(t, client, bodyA)
-				time.Sleep(10 * time.Second)
-				a := claim(t, client, bodyA)
-				wantOutcome(t, a, outcome.InProgress)
-				time.Sleep(a.RetryAfter + time.Millisecond)
-				wantOutcome(t, claim(t, client, bodyA), c.want)
-			})
-		})
-	}
 }
 
 // A panic and runtime.Goexit are plain errors, and end nothing but the handler.

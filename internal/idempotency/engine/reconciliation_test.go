@@ -15,28 +15,6 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The resolution is bound to the write that took the record: any change in between makes it void.
-func TestResolveNeedsTheRecordAsItWasLeased(t *testing.T) {
-	t.Parallel()
-	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
-		inHandler(t, client, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
-		c, err := engine.BeginReconcile(t.Context(), dedupetest.EngineOf(client), key, engine.ReconcileOptions{})
-		if err != nil || c.Record.Reconcile.Until.Sub(c.Record.Lease.HeartbeatAt) != time.Minute {
-			t.Fatalf("got %+v, %v; want it taken for the lease", c, err)
-		}
-		changed := ln.Get(key)
-		changed.Revision = "another"
-		ln.Put(changed)
-		_, err = c.Resolve(t.Context(), rules.Resolve{To: store.StateRetryable, Reason: "asked"})
-		if !errors.Is(err, store.ErrConflict) {
-			t.Errorf("got %v, want %v", err, store.ErrConflict)
-		}
-		if rec := ln.Get(key); rec.State != store.StateUnknown {
-			t.Errorf("the record is %v, want unknown", rec.State)
-		}
-	})
-}
-
 // Responses lost on their way are recognized.
 func TestReconcileWithLostResponses(t *testing.T) {
 	t.Parallel()

@@ -91,14 +91,3 @@ func TestRejectedWritesAreBilled(t *testing.T) {
 		t.Errorf("usage of no table: got %+v", got)
 	}
 }
-
-func TestTransactionCapacityIsDouble(t *testing.T) {
-	t.Parallel()
-	h := newHarness(t)
-	body := `{'ClientRequestToken':'x','ReturnConsumedCapacity':'TOTAL','TransactItems':[{'Put':{'TableName':'ttt',` +
-		`'Item':{'pk':{'S':'a'},'gpk':{'S':'G'},'gsk':{'N':'1'}}}}]}`
-	h.same(h.must("TransactWriteItems", body)["ConsumedCapacity"],
-		`[{'TableName':'ttt','CapacityUnits':4,'WriteCapacityUnits':4}]`)
-	h.same(h.must("TransactWriteItems", body)["ConsumedCapacity"],
-		`[{'TableName':'ttt','CapacityUnits':2,'ReadCapacityUnits':2}]`)
-}

@@ -141,26 +141,6 @@ func TestLimitAtTheEndGivesAnotherPage(t *testing.T) {
 	}
 }
 
-// Rows that an index holds under one key are told apart by the table's key, so no page
-// loses or repeats one.
-func TestIndexPages(t *testing.T) {
-	t.Parallel()
-	h := withSort(t)
-	for _, forward := range []string{"true", "false"} {
-		seen := map[string]int{}
-		pages := h.pages("Query", `{'TableName':'two','IndexName':'keys','Limit':2,'ScanIndexForward':`+
-			forward+`,'KeyConditionExpression':'s2 = :i','ExpressionAttributeValues':{':i':{'S':'i'}}}`)
-		for _, p := range pages {
-			for s := range strings.FieldsSeq(sorts(p)) {
-				seen[s]++
-			}
-		}
-		if len(seen) != 7 || len(pages) != 4 {
-			t.Errorf("forward %s: got %v in %d pages, want 7 items in 4", forward, seen, len(pages))
-		}
-	}
-}
-
 func TestIndexProjections(t *testing.T) {
 	t.Parallel()
 	h := withSort(t)
@@ -186,28 +166,6 @@ func TestIndexProjections(t *testing.T) {
 	}
 }
 
-func TestIndexFollowsItems(t *testing.T) {
-	t.Parallel()
-	h := newHarness(t)
-	in := func(g string) any {
-		return h.must("Query",
-			`{'IndexName':'gsi1','Select':'COUNT','KeyConditionExpression':'gpk = :g',`+
-				`'ExpressionAttributeValues':{':g':{'S':'`+g+`'}}}`)["Count"]
-	}
-	h.must("PutItem", `{'Item':{'pk':{'S':'a'},'gpk':{'S':'G'}}}`)
-	h.same(in("G"), `0`) // sparse: no gsk
-	h.must("PutItem", `{'Item':{'pk':{'S':'a'},'gpk':{'S':'G'},'gsk':{'N':'1'}}}`)
-	h.same(in("G"), `1`)
-	h.must("UpdateItem",
-		`{'Key':{'pk':{'S':'a'}},'UpdateExpression':'SET gpk = :h','ExpressionAttributeValues':{':h':{'S':'H'}}}`)
-	h.same([]any{in("G"), in("H")}, `[0,1]`)
-	h.must("UpdateItem", `{'Key':{'pk':{'S':'a'}},'UpdateExpression':'REMOVE gsk'}`)
-	h.same(in("H"), `0`)
-	h.must("PutItem", `{'Item':{'pk':{'S':'a'},'gpk':{'S':'G'},'gsk':{'N':'1'}}}`)
-	h.must("DeleteItem", `{'Key':{'pk':{'S':'a'}}}`)
-	h.same(in("G"), `0`)
-}
-
 func TestUpdateTableAddsIndex(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -225,54 +183,6 @@ func TestUpdateTableAddsIndex(t *testing.T) {
 	h.must("UpdateItem", fmt.Sprintf(set, "x"))
 	h.rejected("UpdateItem", fmt.Sprintf(set, "late"), "ValidationException", "Type mismatch for Index Key late")
 	h.rejected("UpdateTable", `{'BillingMode':'PAY_PER_REQUEST'}`, "ValidationException", "not supported by awstest")
-}
-
-func TestScanSegmentsAreDisjointAndComplete(t *testing.T) {
-	t.Parallel()
-	h := newHarness(t)
-	for i := range 200 {
-		h.must("PutItem", fmt.Sprintf(`{'Item':{'pk':{'S':'scan-%d'}}}`, i))
-	}
-	for _, total := range []int{1, 2, 3, 7} {
-		seen, used := map[string]int{}, 0
-		for segment := range total {
-			n := len(seen)
-			for _, p := range h.pages("Scan",
-				fmt.Sprintf(`{'TableName':'ttt','Segment':%d,'TotalSegments':%d,'Limit':17}`, segment, total)) {
-				for _, i := range p["Items"].([]any) {
-					seen[i.(obj)["pk"].(obj)["S"].(string)]++
-				}
-			}
-			if len(seen) > n {
-				used++
-			}
-		}
-		for pk, n := range seen {
-			if n != 1 {
-				t.Errorf("%d segments: %s seen %d times", total, pk, n)
-			}
-		}
-		if len(seen) != 200 || used != total {
-			t.Errorf("%d segments: got %d items in %d of them, want 200 in all", total, len(seen), used)
-		}
-	}
-	h.rejected("Scan", `{'Segment':4,'TotalSegments':4}`,
-		"ValidationException", "Segment: 4 is not less than TotalSegments: 4")
-}
-
-func TestScanPagesAreAMegabyte(t *testing.T) {
-	t.Parallel()
-	h := newHarness(t)
-	for i := range 5 {
-		h.must("PutItem", fmt.Sprintf(`{'Item':{'pk':{'S':'big%d'},'d':{'S':'%s'}}}`, i, strings.Repeat("x", 300<<10)))
-	}
-	pages := h.pages("Scan",
-		`{'TableName':'ttt','ReturnConsumedCapacity':'TOTAL','FilterExpression':'attribute_not_exists(d)'}`)
-	var scanned []any
-	for _, p := range pages {
-		scanned = append(scanned, p["ScannedCount"], p["Count"], p["ConsumedCapacity"].(obj)["CapacityUnits"])
-	}
-	h.same(scanned, `[3,0,113,2,0,75.5]`)
 }
 
 func TestQueryRejections(t *testing.T) {

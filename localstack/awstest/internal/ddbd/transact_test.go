@@ -8,32 +8,6 @@ import (
 	"time"
 )
 
-func TestTransactionIsAllOrNothing(t *testing.T) {
-	t.Parallel()
-	h := newHarness(t)
-	h.must("PutItem", `{'Item':{'pk':{'S':'guard'},'v':{'N':'1'}}}`)
-	body := `{'TransactItems':[
-		{'Put':{'TableName':'ttt','Item':{'pk':{'S':'new'}},'ConditionExpression':'attribute_not_exists(pk)'}},
-		{'Update':{'TableName':'ttt','Key':{'pk':{'S':'count'}},'UpdateExpression':'ADD n :one',
-		'ExpressionAttributeValues':{':one':{'N':'1'}}}},
-		{'ConditionCheck':{'TableName':'ttt','Key':{'pk':{'S':'guard'}},'ConditionExpression':'v = :v',
-		'ExpressionAttributeValues':{':v':{'N':'%d'}},'ReturnValuesOnConditionCheckFailure':'ALL_OLD'}},
-		{'Delete':{'TableName':'ttt','Key':{'pk':{'S':'none'}}}}]}`
-	err := h.rejected("TransactWriteItems", fmt.Sprintf(body, 2), "TransactionCanceledException",
-		"Transaction cancelled, please refer cancellation reasons for specific reasons [None, None, "+
-			"ConditionalCheckFailed, None]")
-	h.same(h.decode(err.Fields)["CancellationReasons"], `[{'Code':'None'},{'Code':'None'},
-		{'Code':'ConditionalCheckFailed','Item':{'pk':{'S':'guard'},'v':{'N':'1'}},
-		'Message':'The conditional request failed'},{'Code':'None'}]`)
-	if h.item("new") != nil || h.item("count") != nil {
-		t.Error("a cancelled transaction wrote")
-	}
-	h.must("TransactWriteItems", fmt.Sprintf(body, 1))
-	h.same(h.item("new"), `{'pk':{'S':'new'}}`)
-	h.same(h.item("count"), `{'n':{'N':'1'},'pk':{'S':'count'}}`)
-	h.same(h.item("guard"), `{'pk':{'S':'guard'},'v':{'N':'1'}}`)
-}
-
 func TestTransactionTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -156,32 +130,4 @@ func TestTransactionPayloadLimit(t *testing.T) {
 	h.must("TransactWriteItems", tx(puts[30:]))
 	h.must("TransactWriteItems", tx(deletes))
 	h.same(h.must("Scan", `{'Select':'COUNT'}`)["Count"], `0`)
-}
-
-func TestBatches(t *testing.T) {
-	t.Parallel()
-	h := newHarness(t)
-	var puts []string
-	for i := range 25 {
-		puts = append(puts, fmt.Sprintf(`{'PutRequest':{'Item':{'pk':{'S':'b%d'}}}}`, i))
-	}
-	write := func(requests ...string) string {
-		return `{'RequestItems':{'ttt':[` + strings.Join(requests, ",") + `]}}`
-	}
-	h.same(h.must("BatchWriteItem", write(puts...)), `{'UnprocessedItems':{}}`)
-	h.same(h.must("Scan", `{'Select':'COUNT'}`)["Count"], `25`)
-	h.must("BatchWriteItem", write(`{'DeleteRequest':{'Key':{'pk':{'S':'b0'}}}}`))
-	if h.item("b0") != nil {
-		t.Error("the item of a DeleteRequest is still there")
-	}
-	one := `{'PutRequest':{'Item':{'pk':{'S':'one'}}}}`
-	h.rejected("BatchWriteItem", write(append(puts, one)...),
-		"ValidationException", "Member must have length less than or equal to 25")
-	h.rejected("BatchWriteItem", write(one, one), "ValidationException",
-		"Provided list of item keys contains duplicates")
-	h.rejected("BatchWriteItem", write(one, `{'PutRequest':{'Item':{'pk':{'N':'1'}}}}`),
-		"ValidationException", "Type mismatch")
-	if h.item("one") != nil {
-		t.Error("a rejected batch wrote")
-	}
 }

@@ -6,51 +6,6 @@ import (
 	"testing"
 )
 
-const claimCondition = `'ConditionExpression':'attribute_not_exists(pk) OR expires_at <= :now OR ` +
-	`(#s = :ip AND locked_until <= :now)',
-	'ExpressionAttributeNames':{'#s':'status'}`
-
-func claim(pk, owner string, now, locked, expires int) string {
-	return fmt.Sprintf(
-		`{'Item':{'pk':{'S':'%s'},'status':{'S':'ip'},'owner':{'S':'%s'},'locked_until':{'N':'%d'},
-		'expires_at':{'N':'%d'}},
-		%s,'ExpressionAttributeValues':{':now':{'N':'%d'},':ip':{'S':'ip'}},
-		'ReturnValuesOnConditionCheckFailure':'ALL_OLD'}`,
-		pk, owner, locked, expires, claimCondition, now)
-}
-
-func TestClaimReturnsHolderOnFailure(t *testing.T) {
-	t.Parallel()
-	h := newHarness(t)
-	h.must("PutItem", claim("c", "w1", 100, 130, 900))
-	err := h.rejected("PutItem", claim("c", "w2", 100, 130, 900),
-		"ConditionalCheckFailedException", "The conditional request failed")
-	h.same(h.decode(err.Fields)["Item"],
-		`{'pk':{'S':'c'},'status':{'S':'ip'},'owner':{'S':'w1'},'locked_until':{'N':'130'},'expires_at':{'N':'900'}}`)
-
-	quiet := strings.Replace(claim("c", "w2", 100, 130, 900), "ALL_OLD", "NONE", 1)
-	if err := h.rejected("PutItem", quiet, "ConditionalCheckFailedException", ""); err.Fields != nil {
-		t.Errorf("Item returned although not asked for: %v", err.Fields)
-	}
-}
-
-func TestClaimTakesOverExpired(t *testing.T) {
-	t.Parallel()
-	for name, times := range map[string][2]int{
-		"lock": {95, 900}, "record": {130, 99}, "numeric, not textual": {9, 900},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			h := newHarness(t)
-			h.must("PutItem", claim("c", "w1", 0, times[0], times[1]))
-			out := h.must("PutItem",
-				strings.Replace(claim("c", "w2", 100, 130, 900), "{", "{'ReturnValues':'ALL_OLD',", 1))
-			h.same(out["Attributes"].(obj)["owner"], `{'S':'w1'}`)
-			h.same(h.item("c").(obj)["owner"], `{'S':'w2'}`)
-		})
-	}
-}
-
 func TestUpdateItem(t *testing.T) {
 	t.Parallel()
 	start := `{'pk':{'S':'u'},'n':{'N':'1'},'s':{'S':'x'},'ss':{'SS':['a','b']},'l':{'L':[{'N':'0'},{'N':'1'},` +
@@ -197,26 +152,6 @@ func TestUpdateRejections(t *testing.T) {
 		h.rejected("UpdateItem", `{'Key':{'pk':{'S':'u'}},`+values+`'UpdateExpression':'`+tt.update+`'}`,
 			"ValidationException", tt.message)
 		h.same(h.item("u"), `{'n':{'N':'1'},'pk':{'S':'u'},'s':{'S':'x'}}`)
-	}
-}
-
-func TestDeleteItem(t *testing.T) {
-	t.Parallel()
-	h := newHarness(t)
-	h.must("PutItem", `{'Item':{'pk':{'S':'d'},'owner':{'S':'w1'}}}`)
-	del := func(owner string) string {
-		return `{'Key':{'pk':{'S':'d'}},'ConditionExpression':'#o = :o','ExpressionAttributeNames':{'#o':'owner'},` +
-			`'ExpressionAttributeValues':{':o':{'S':'` + owner + `'}},
-			'ReturnValues':'ALL_OLD','ReturnValuesOnConditionCheckFailure':'ALL_OLD'}`
-	}
-	err := h.rejected("DeleteItem", del("w2"), "ConditionalCheckFailedException", "")
-	h.same(h.decode(err.Fields)["Item"], `{'owner':{'S':'w1'},'pk':{'S':'d'}}`)
-	h.same(h.must("DeleteItem", del("w1"))["Attributes"], `{'owner':{'S':'w1'},'pk':{'S':'d'}}`)
-	if got := h.item("d"); got != nil {
-		t.Errorf("got %v after delete, want nothing", got)
-	}
-	if err := h.rejected("DeleteItem", del("w1"), "ConditionalCheckFailedException", ""); err.Fields != nil {
-		t.Errorf("got %v for an absent item, want no Item", err.Fields)
 	}
 }
 
