@@ -123,7 +123,7 @@ func TestOutboxMessageThatCannotBeSentForADay(t *testing.T) {
 		h.WantRuns("k", 1)
 		d := h.WantDeadLetter("m-k", deadletter.OutboxUnsent)
 		n := len(h.EventsFor("m-k"))
-		if n < 24 || n > 70 || d.State != rules.StateCompleted || !strings.Contains(d.RedriveAdvice, "replayed") {
+		if n < 24 || n > 70 || d.State != rules.StateCompleted || !strings.Contains(d.RedriveAdvice, "skipped") {
 			t.Errorf("%d receives and the dead letter %+v; want about 35 of them, and what to do", n, d.Settlement)
 		}
 		again := message("k", `{"amount":1}`)

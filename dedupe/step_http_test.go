@@ -88,7 +88,7 @@ func TestRequestsBeyondTheFirstAreLogged(t *testing.T) {
 	}{
 		"one request":             {nil, []string{bank}, ""},
 		"tokens and one request":  {[]string{bank, bank}, []string{bank}, ""},
-		"a retry":                 {nil, []string{bank, bank}, "a second request to one host was stopped"},
+		"a retry":                 {nil, []string{bank, bank}, "blocked a second HTTP request"},
 		"a retry at another host": {nil, []string{bank, spare}, "twice: make one request"},
 		"a retry with ReadOnly":   {[]string{bank, bank}, nil, "twice: all its requests had provider.ReadOnly"},
 	} {

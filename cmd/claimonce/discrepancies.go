@@ -16,9 +16,9 @@ import (
 // It compares steps: the single side effects of an operation, such as one payment. A step is booked if the statement
 // shows it as paid, and in doubt if its record does not say whether it took effect.
 
-// kindUnresolved marks a booked step that is still running or in doubt. It is not a discrepancy, so it does not change
+// kindUnknown marks a booked step that is still running or in doubt. It is not a discrepancy, so it does not change
 // the exit code.
-const kindUnresolved admin.DiscrepancyKind = "unresolved"
+const kindUnknown admin.DiscrepancyKind = "unknown"
 
 // discrepancyJSON is a discrepancy as --json prints it. Scripts depend on the JSON names.
 type discrepancyJSON struct {
@@ -49,7 +49,7 @@ func (c *compareCmd) printComparison(found admin.Comparison, complete bool) erro
 		c.printWhatWasCompared(c.stderr, found)
 		all := slices.Clone(found.Discrepancies)
 		for _, d := range found.Unresolved {
-			d.Kind = kindUnresolved
+			d.Kind = kindUnknown
 			all = append(all, d)
 		}
 		return printJSONLines(c.app, all, c.newDiscrepancyJSON)
@@ -120,7 +120,7 @@ func (c *compareCmd) printWhatWasCompared(w io.Writer, found admin.Comparison) {
 			pluralize(found.RepeatedLines, "line"))
 	}
 	for _, d := range found.Unresolved {
-		fmt.Fprintf(w, "Booked, but still running or in doubt, so do not retry it: %s, step %s, as %s.\n",
+		fmt.Fprintf(w, "Booked, but still running or unknown, so do not retry it: %s, step %s, as %s.\n",
 			describeKey(d.Key), d.Step, c.formatBookings(c.newDiscrepancyJSON(d)))
 	}
 	var elsewhere []string
@@ -202,8 +202,8 @@ func (c *compareCmd) printLegend(w io.Writer, found admin.Comparison) {
 		}
 	}
 	if first := found.Discrepancies[0]; first.Kind != admin.NoRecord {
-		fmt.Fprintf(w, "\nTo see the record's ids, run: claimonce inspect %s --result\n"+
-			"To see how it happened, search the console for its key.\n", quotedKeyArgs(first.Key))
+		fmt.Fprintf(w, "\nTo see the record's ids, run: %s --result\n"+
+			"To see how it happened, search the console for its key.\n", c.inspectCommand(first.Key))
 	}
 }
 

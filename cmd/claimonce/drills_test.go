@@ -185,7 +185,7 @@ func (d *drill) inDoubt(response error) {
 func itWasPaid(d *drill) {
 	d.inDoubt(errResponseLost)
 	d.applies("--step")
-	d.sees("list$", "partially completed: redrive it")
+	d.sees("list$", "redrive to finish")
 	d.applies("redrive")
 	d.wantEnd(store.StateCompleted, 1)
 }

@@ -25,7 +25,7 @@ import (
 type exportLine struct {
 	recordJSON
 
-	InDoubt bool            `json:"in_doubt,omitempty"`
+	InDoubt bool            `json:"may_have_effect,omitempty"`
 	Result  *exportedResult `json:"result,omitempty"` // hides recordJSON.Result, whose body is in base64
 }
 
@@ -185,7 +185,7 @@ func (e *exportCmd) buildCSVRow(line exportLine, step stepJSON) *csvRow {
 	row.add("key", line.Key)
 	row.add("state", string(line.State))
 	row.add("partial", strconv.FormatBool(line.Partial))
-	row.add("in_doubt", strconv.FormatBool(line.InDoubt))
+	row.add("may_have_effect", strconv.FormatBool(line.InDoubt))
 	row.add("created_utc", spreadsheetTime(line.CreatedAt))
 	row.add("ended_utc", spreadsheetTime(line.EndedAt))
 	for _, name := range e.labels {

@@ -154,7 +154,7 @@ func recordNamed(name string, key dedupe.Key) store.Record {
 	case "unavailable for hours":
 		rec.Attention.Reasons = store.AttentionUnavailable
 		rec.Retry = store.Retry{FirstAttemptAt: now, UnavailableSince: now.Add(-5 * time.Hour)}
-	case "partially completed: redrive it":
+	case "redrive to finish":
 		rec.Steps = []store.Step{{Name: "reserve", State: store.StepCompleted, StartedAt: now}}
 	case "reconciling":
 		rec.Reconcile.Until = now.Add(time.Minute)

@@ -94,7 +94,7 @@ func (a *app) newPurgeCmd() *cobra.Command {
 		Use: "purge", Short: "Delete expired records from a table without TTL", Args: requireNoArgs,
 		Long: `purge scans the table and deletes expired records and their results. You do not need it if the table
 has TTL; "table check" tells you. It never deletes a live record, even if the key is claimed again at
-that moment. A record that is listed, partially completed or in doubt does not expire until it ends or
+that moment. A record that needs attention, is partially completed or is unknown does not expire until it ends or
 an operator decides. If you interrupt purge, it says how to continue.
 
 Without --apply or --yes it only counts. It costs half a read unit for each 4 KiB of the table, and

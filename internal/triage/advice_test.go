@@ -191,11 +191,38 @@ func TestAdviceOnACallSaysWhichResolutionToGiveAndThenRaisesNoAlarm(t *testing.T
 		step := triage.Decision{Action: triage.ActionResolve, Step: rec.Key.Operation, ProviderID: "re_91"}
 		rec = must(d.PlanDecision(rec, step)).After
 		text := fmt.Sprint(d.StatusText(rec), d.Advise(rec).Text)
-		for _, alarm := range []string{"partially completed", triage.RestoredStoreWarning} {
-			if strings.Contains(text, alarm) == isCall {
-				t.Errorf("%v, resolved: got %s, want %q: %t", handler, text, alarm, !isCall)
-			}
+		if strings.Contains(text, "partially completed") == isCall {
+			t.Errorf("%v, resolved: got %s, want it partially completed: %t", handler, text, !isCall)
 		}
+	}
+}
+
+func TestOnlyADecisionThatCanPayAgainWarnsOfARestore(t *testing.T) {
+	t.Parallel()
+	d, rec := newClient(errDown)
+	if text := fmt.Sprint(d.Advise(rec).Text); strings.Contains(text, triage.RestoredStoreWarning) {
+		t.Errorf("got the advice %s, want no word of a restore", text)
+	}
+	for action, want := range map[triage.Action]bool{
+		triage.ActionResolve: false, triage.ActionAllowRetry: true, triage.ActionTerminate: true,
+	} {
+		got := must(d.PlanDecision(rec, triage.Decision{Action: action})).Warning
+		if strings.Contains(got, triage.RestoredStoreWarning) != want {
+			t.Errorf("%s: got %q, want a warning of a restore: %t", action, got, want)
+		}
+	}
+}
+
+func TestReconcileGroupsMatterOnlyIfTheyDifferWithinAnOperation(t *testing.T) {
+	t.Parallel()
+	d, rec := newClient(errDown)
+	rec.State, rec.Recovery.ReconcileGroup = store.StateRetryable, "the queue refunds"
+	renamed := rec
+	renamed.Recovery.ReconcileGroup = "the queue old-refunds"
+	other := renamed
+	other.Key.Operation = "other"
+	if d.ReconcileGroupsMatter(rec, rec, other) || !d.ReconcileGroupsMatter(rec, renamed) {
+		t.Error("want the groups only for two records of one operation that have different ones")
 	}
 }
 

@@ -134,7 +134,7 @@ func encodeCorrectedResult(
 ) (*dedupe.Result, error) {
 	if resultStorageOf(eng).WouldDropEncryption(rec) {
 		return nil, fmt.Errorf("%w %s: its result is sealed; correct it from a program that has the Codec",
-			dedupe.ErrNotAllowed, rec.State)
+			dedupe.ErrNotAllowed, rules.StateOf(&rec, eng.Now()))
 	}
 	kept := eng.PrepareResult(ctx, rec, o.NewOwner, *o.Result)
 	// PrepareResult does not fail if it cannot store a body. It leaves the body out, and says why in Omitted.

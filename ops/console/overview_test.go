@@ -191,7 +191,7 @@ func TestAPartiallyReadAttentionListIsNoAllClear(t *testing.T) {
 func TestTableWithoutTheIndexIsNeitherAnErrorNorAnAllClear(t *testing.T) {
 	scene(t, func(_ *testing.T, w *testEnv) {
 		w.Store.ListErr = store.ErrNoIndex
-		w.OpenPage("").WantHTML("This table has no attention list", "cannot show unknown outcomes").
+		w.OpenPage("").WantHTML("This table has no index", "cannot show unknown outcomes").
 			WantAbsent("list is empty").WantAbsent("needs you").WantAbsent("Cannot tell")
 	})
 }

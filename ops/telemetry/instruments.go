@@ -70,7 +70,7 @@ func newInstruments(m metric.Meter) (i instruments, err error) {
 		transitions: counter("claimonce.transitions", "{transition}",
 			"Record transitions, by event, states before and after, and outcome."),
 		declinedSteps: counter("claimonce.declined.steps", "{step}",
-			"Steps that a provider declined. Replays do not count."),
+			"Steps that a provider declined. Skipped duplicates do not count."),
 		declinedCompletions: counter("claimonce.declined.completions", "{operation}",
 			"Operations that completed although their last step was declined."),
 		incidents: counter("claimonce.incidents", "{incident}",

@@ -27,7 +27,7 @@ func _(ctx context.Context, bank Bank) error {
 		Operation: "refund",
 		Source:    sqs.Queue(os.Getenv("QUEUE_URL")),
 		Store:     dynamo.Table("claimonce"),
-		Handler:   consumer.Call(bank.Refund),     // func(ctx, key string, r Refund) (id string, err error)
+		Handler:   consumer.Call(bank.Refund),     // func(ctx, downstreamKey string, r Refund) (id string, err error)
 		Recovery:  dedupe.SameKey(24 * time.Hour), // or reconcile.Lookup(2*time.Minute, bank.Find)
 	})
 	return err

@@ -81,7 +81,7 @@ func (h OperationHistory) String() string {
 	out := struct {
 		State          string `json:"state,omitempty"`
 		First          string `json:"first_attempt_at,omitempty"`
-		InDoubt        string `json:"in_doubt,omitempty"`
+		InDoubt        string `json:"unknown_step,omitempty"`
 		CompletedSteps string `json:"finished,omitempty"`
 		RedriveAdvice  string `json:"redrive,omitempty"`
 		Skipped        bool   `json:"skipped,omitempty"`

@@ -80,7 +80,8 @@ func BeginReconcile(ctx context.Context, eng *Engine, key store.Key, opts Reconc
 	}
 	// The rules accepted the event, but there is nothing to look up: they have only flagged an overdue retry.
 	if rec.State != store.StateUnknown {
-		err = fmt.Errorf("%w %s: %w; send its message again", outcome.ErrNotAllowed, rec.State, ErrNeedsAttention)
+		err = fmt.Errorf("%w %s: %w; send its message again", outcome.ErrNotAllowed,
+			rules.StateOf(&rec, eng.Now()), ErrNeedsAttention)
 		return nil, &Error{Op: "begin_reconcile", Key: key, Err: err}
 	}
 	return &ReconcileLease{Record: rec, engine: eng, event: ev}, nil

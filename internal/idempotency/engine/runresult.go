@@ -3,6 +3,7 @@ package engine
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
@@ -65,7 +66,7 @@ func (r *RunResult) Failure(key store.Key) error {
 	case handlerErr == nil:
 		return nil
 	case r.State == store.StateFailed, r.State == store.StateTerminated:
-		return wrap(fmt.Errorf("%w: %w", FinalErrorOf(r.Record), handlerErr))
+		return wrap(endedBy(r.Record, handlerErr))
 	case r.State == store.StateUnknown:
 		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomeUnknown, handlerErr))
 	case r.Outcome == outcome.Exhausted:
@@ -73,6 +74,27 @@ func (r *RunResult) Failure(key store.Key) error {
 	}
 	return wrap(handlerErr)
 }
+
+// endedBy returns an error that matches both the record's final error and the handler's.
+// The record's reason usually quotes the handler's error, and the text then has it only once.
+func endedBy(rec store.Record, handlerErr error) error {
+	final := FinalErrorOf(rec)
+	both := fmt.Errorf("%w: %w", final, handlerErr)
+	if strings.Contains(rec.Reason, handlerErr.Error()) {
+		return rewordedError{final.Error(), both}
+	}
+	return both
+}
+
+// A rewordedError matches what err matches, but has another text.
+type rewordedError struct {
+	text string
+	err  error
+}
+
+func (e rewordedError) Error() string { return e.text }
+
+func (e rewordedError) Unwrap() error { return e.err }
 
 // A nestedFailure is a handler's error that holds the failure of another operation, as from a nested dedupe.Do.
 // It matches all that the error matches, except that failure. Otherwise the caller would conclude that nothing has

@@ -206,8 +206,8 @@ func (op *Operation) runEffect(ctx context.Context, name, key string, effect Eff
 
 // reasonSecondRequest is the reason of a step whose second request was blocked.
 // It fits into [rules.MaxReasonBytes] bytes.
-const reasonSecondRequest = "a second request to one host was stopped, as it could pay twice; " +
-	"turn off your client's retries and redirects, and fetch tokens or read with provider.ReadOnly"
+const reasonSecondRequest = "blocked a second HTTP request in this step, because it could pay twice; " +
+	"turn off client retries and redirects; if one request only logs in or reads, give it provider.ReadOnly(ctx)"
 
 // warnIfExtraRequests logs what a guarded step has done beyond one request. RedactErrors would hide the step's error.
 func (op *Operation) warnIfExtraRequests(

@@ -33,7 +33,7 @@ func (m *stateMachine) beginReconcile(e BeginReconcile) Decision {
 	case store.StateUnknown:
 		// A lookup that finds nothing would allow a retry, which the provider would only decline again.
 		if m.rec.Attention.Reasons&store.AttentionDeclined != 0 {
-			return m.reject("it was declined after an attempt in doubt, so an operator must resolve it")
+			return m.reject("it was declined after an unknown outcome, so an operator must resolve it")
 		}
 		lease := m.rec.Reconcile
 		if lease.Owner != "" && lease.Owner != e.Token && !m.now.After(lease.Until.Add(m.MaxClockSkew)) {
@@ -58,7 +58,7 @@ func (m *stateMachine) beginReconcile(e BeginReconcile) Decision {
 // redelivery may be left to send them.
 func (m *stateMachine) flagUnsentMessages() Decision {
 	if !m.rec.HasUnsentMessages() || m.rec.AwaitsRelay() {
-		return m.reject("it has no unsent messages, or they are listed already")
+		return m.reject("it has no unsent messages, or they need attention already")
 	}
 	next := cloneRecord(m.rec)
 	m.addToUnsentList(next)

@@ -45,6 +45,14 @@ func StateOf(rec *store.Record, now time.Time) State {
 // StateAsWritten is the state that the record had when it was written. Its lease, if any, was then live.
 func StateAsWritten(rec *store.Record) State { return StateOf(rec, rec.Lease.LockedUntil) }
 
+// StepStateName is a step's state as users see it.
+func StepStateName(s store.StepState) string {
+	if s == store.StepInDoubt {
+		return string(StateUnknown)
+	}
+	return s.String()
+}
+
 func stateOfClaimed(rec *store.Record, now time.Time) State {
 	switch {
 	case rec.InDoubt(): // This is about an earlier attempt. The step that the owner has started does not count.

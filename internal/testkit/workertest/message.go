@@ -46,7 +46,7 @@ func parseHistory(text string) dlqmeta.OperationHistory {
 	var h struct {
 		dlqmeta.OperationHistory
 		State  string
-		Doubt  string    `json:"in_doubt"`
+		Doubt  string    `json:"unknown_step"`
 		Steps  string    `json:"finished"`
 		Advice string    `json:"redrive"`
 		First  time.Time `json:"first_attempt_at"`

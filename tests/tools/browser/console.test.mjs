@@ -122,7 +122,7 @@ test('console', async (t) => {
       const provider = await resolve(page, 'order-19');
       assert.equal(await redrive(page), 3, 'clicks for two dead letters');
       await finishPayouts(page);
-      while (!(await page.getByText('The attention list is empty').isVisible())) await page.reload();
+      while (!(await page.getByText('No operation needs attention').isVisible())) await page.reload();
       await screenshot(page, `console-clear-${options.viewport.width}`);
       await link(page, 'Decisions').click();
       await see(page, 'Decisions', 'decisions');

@@ -161,7 +161,7 @@ type runSummary struct {
 	HandlerRuns   int     `json:"handler_runs"`
 	Effects       int     `json:"effects"`
 	DoubleEffects int     `json:"double_effects"`
-	Replayed      int     `json:"replayed"`
+	Skipped       int     `json:"skipped"`
 	Mismatched    int     `json:"mismatched"`
 	DeadLettered  int     `json:"dead_lettered"`
 	Unknown       int     `json:"unknown"`
@@ -177,7 +177,7 @@ func summarize(
 ) (runSummary, error) {
 	c, keys, waiting := watch.snapshot()
 	s := runSummary{
-		Deliveries: c.deliveries, HandlerRuns: c.runs, Replayed: c.replayed, Mismatched: c.keyReuses,
+		Deliveries: c.deliveries, HandlerRuns: c.runs, Skipped: c.replayed, Mismatched: c.keyReuses,
 		DeadLettered: c.deadLettered, InFlight: waiting, messages: watch.totals(),
 	}
 	ids := map[string]bool{}
