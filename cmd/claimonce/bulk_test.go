@@ -189,7 +189,7 @@ func TestAListDecidesOnlyTheStepThatWasChecked(t *testing.T) {
 		b.order("o1", 1200)
 		retry := "allow-retry --yes" + b.listFlags("unknown", "o1")
 		for _, line := range []string{retry, retry + " --step pay/*", retry + " --step note"} {
-			wantTexts(t, b.does(line, exitRejected), `its step "note/7" is in doubt`)
+			wantTexts(t, b.does(line, exitRejected), `its step "note/7" is unknown`)
 		}
 		b.does("allow-retry o1 --step pay-back --reason unpaid --yes", exitRejected)
 		b.wantState(keyOf("o1"), store.StateUnknown)

@@ -179,7 +179,7 @@ func oneTenantFails(d *drill) {
 func (d *drill) inDoubt(response error) {
 	d.meets(response)
 	d.sees("list$", d.own["KEY"], "unknown")
-	d.sees("inspect", "pay: in doubt", "downstream key", "until an operator resolves it")
+	d.sees("inspect", "pay: unknown", "downstream key", "until an operator resolves it")
 }
 
 func itWasPaid(d *drill) {

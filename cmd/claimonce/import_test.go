@@ -199,14 +199,14 @@ func TestTerminateDoesNotDateAPaymentByItsImport(t *testing.T) {
 }
 
 // A record cannot know that it comes from a backup.
-func TestAdviceToRunAgainWarnsOfARestore(t *testing.T) {
+func TestThePreviewOfADecisionThatCanPayAgainWarnsOfARestore(t *testing.T) {
 	onCall(t, func(_ *testing.T, h *harness) {
 		h.leave("unknown", true, errReset)
 		h.leave("declined", true, dedupe.Permanent(errReset))
 		h.leave("allowed", true, errReset)
 		h.does("allow-retry allowed -o refund -t acme --reason unpaid --yes", exitOK)
-		for _, id := range []string{"unknown", "declined", "allowed"} {
-			h.wantSays("inspect -o refund -t acme "+id, "docs/restore.md")
+		for _, line := range []string{"allow-retry unknown", "allow-retry declined", "terminate allowed --verified"} {
+			h.wantSays(line+" -o refund -t acme --reason unpaid", "docs/restore.md")
 		}
 	})
 }

@@ -42,10 +42,10 @@ func TestARetryNeedsNoAttention(t *testing.T) {
 			h.leave("order-1", false, errors.New("the provider is down"))
 		}
 		h.wantSays(list, "the provider is down")
-		h.wantSays(inspect, "a duplicate or a redrive runs it again", "If its message was just redriven, wait")
+		h.wantSays(inspect, "a duplicate or a redrive runs it again", "Unless its message was just redriven")
 		h.leave("order-1", false, errors.New("still down"))
 		h.wantSays(list, underWay)
-		h.wantSays(inspect, "it runs again when its message arrives", "don't do its work by hand")
+		h.wantSays(inspect, "It runs again when its message arrives", "don't do its work by hand")
 		_, err := dedupetest.Do(t.Context(), h.dedupeClient(dedupe.Config{}), keyOf("order-1"), []byte("1"),
 			func(context.Context, *dedupe.Operation) (int, error) {
 				h.wantSays(list, underWay)

@@ -68,7 +68,7 @@ func TestASharedNameIsFixedByRenamingTheRoute(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.order("order-0", 500)
 		b.post("refund", "order-1", 1200)
-		b.wantSays("redrive --queue refunds", deadletter.OperationNameShared, "-v2")
+		b.wantSays("redrive --queue refunds", deadletter.OperationNameShared, "runbooks.md#claimoncedeadletters")
 
 		for range 2 { // In the second round, the dead letter comes from the client's retry.
 			consoletest.WantEqual(t, "dead letters", b.dead(), 1)

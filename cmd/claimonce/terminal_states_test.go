@@ -73,7 +73,7 @@ func TestACorrectionPaysOnlyTheCorrectedAmount(t *testing.T) {
 	withBank(t, func(_ *testing.T, b *bank) {
 		b.order("o1", 120000, errNotSent)
 		b.order("o1", 1200)
-		b.wantSays("redrive --queue refunds", "idempotency_key_reuse", "claimonce terminate")
+		b.wantSays("redrive --queue refunds", "idempotency_key_reuse", "docs/runbooks.md#keys-are-reused")
 		b.does("terminate o1 --reason wrong~amount --yes", 0)
 		b.order("o1-v2", 1200)
 		b.redriveAll(exitRejected)

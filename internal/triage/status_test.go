@@ -30,7 +30,7 @@ func TestOnlyAnOperationWithoutAnEffectIsAdvisedANewKey(t *testing.T) {
 				t.Errorf("%s: got %q, want the decline, and no claim of an effect", id, text)
 			}
 			state := b.StateOf(rec)
-			if strings.Contains(text, "send its request") != unpaid || (state == dedupe.StateDeclined) != unpaid {
+			if strings.Contains(text, "send it again") != unpaid || (state == dedupe.StateDeclined) != unpaid {
 				t.Errorf("%s: got the state %s and %q; want declined and a new key: %v", id, state, text, unpaid)
 			}
 		}
@@ -85,7 +85,8 @@ func TestListFindsEachRecordInTheStateThatItShows(t *testing.T) {
 		if _, _, err := b.List(t.Context(), triage.RecordFilter{State: dedupe.StateNotSeen}); err == nil {
 			t.Error("listing not_seen: got no error")
 		}
-		if text := b.Advise(b.load("retried")).Text; !slices.Contains(text, "It will be retried.") {
+		const want = "It runs again when its message arrives, so don't do its work by hand."
+		if text := b.Advise(b.load("retried")).Text; !slices.Contains(text, want) {
 			t.Errorf("got the advice %q, want it to say that the operation will be retried", text)
 		}
 	})

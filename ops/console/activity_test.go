@@ -156,7 +156,7 @@ func TestATimelineKeepsTheStepsOfAWorkerThatDied(t *testing.T) {
 		w.RunRefund("order-18", nil)
 		w.Store.Delete(consoletest.RefundKey("order-18"))
 		w.OpenPage("activity").Click("hash:"+consoletest.RefundKey("order-18").Hash()).
-			WantHTML("“pay-back”: in doubt", "lease had expired")
+			WantHTML("“pay-back”: unknown", "lease had expired")
 	})
 }
 
