@@ -61,7 +61,7 @@ func TestSecondRequestIsStoppedAndTheReasonSaysWhatToDo(t *testing.T) {
 		onBothProtocols(t, name, func(t *testing.T, b *bank) {
 			r := inStep(t, func(ctx context.Context) error { return effect(ctx, b) })
 			b.want(t, r.State, inDoubt, 1)
-			for _, want := range []string{"a second request", "retries and redirects", "provider.ReadOnly"} {
+			for _, want := range []string{"a second HTTP request", "retries and redirects", "provider.ReadOnly"} {
 				if !strings.Contains(r.Record.Reason, want) {
 					t.Errorf("got the reason %q, want %q in it", r.Record.Reason, want)
 				}
