@@ -311,7 +311,9 @@ func theOldSourceLeftAClaim(d *drill) {
 	d.claims(subject, dedupe.Config{ReconcileGroup: "the queue old-refunds"})
 	d.sees("in_progress", d.own["KEY"], "old-refunds")
 	time.Sleep(10 * time.Minute)
-	d.sees("list$", "nothing found")
+	if out := d.sees("list --json$"); strings.Contains(out, d.own["KEY"]) {
+		d.t.Errorf("got %s, want nothing that needs attention", out)
+	}
 	d.sees("unknown", d.own["KEY"], "old-refunds")
 }
 
