@@ -32,11 +32,14 @@ const (
 var promisedParts = map[string]*regexp.Regexp{
 	"dedupe/outcome": regexp.MustCompile(`^const |^(type |method \()(Outcome|Incident)\b|^type \w+Error struct`),
 	"store": regexp.MustCompile(`^(type |method \(\*?)(Key|Result|ReplayMode|OutboxMessage|OutboxBatch|State)\b` +
-		`|^const (State|Replay|Omitted|Max)|^var Err|^type (Store|Sender|Transaction) interface$`),
+		`|^const (Replay|Omitted|Max)|^var Err|^type (Store|Sender|Transaction) interface$`),
 	"queue": regexp.MustCompile(`^(type |method \(\*?)(Message|Attribute|Disposition)\b` +
 		`|^const (Default|\w+ Disposition)|^var Err|^type Source interface$` +
 		`|^type Settlement struct($|, (Reason|Detail|Attempts|History) )`), // what explains a dead letter
 }
+
+// promisedInDedupe matches the errors that stores and sources return, and that applications take from package dedupe.
+var promisedInDedupe = regexp.MustCompile(`^var Err(Misconfigured|MissingKey|MalformedKey)$`)
 
 // driverMethod matches the methods that only claimonce calls on our own stores, sources and senders.
 var driverMethod = regexp.MustCompile(`^method \(\*?(Store|Source|Sender|SendFunc)\) ` +
@@ -48,7 +51,7 @@ var exceptedName = regexp.MustCompile(`^(dedupe/outbox: func Stage|store/memstor
 
 func isPromised(folder, comment, name string) bool {
 	if part := promisedParts[folder]; part != nil && strings.Contains(comment, partPromised) {
-		return part.MatchString(name)
+		return part.MatchString(name) && !promisedInDedupe.MatchString(name)
 	}
 	return !strings.Contains(comment, notPromised) && !driverMethod.MatchString(name) &&
 		!exceptedName.MatchString(folder+": "+name)

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
+	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 )
 
 // This file decides what a handler's error proves about its effect, such as a payment. Handlers say so by wrapping the
@@ -198,8 +198,8 @@ func mayHaveReachedProvider(err error) bool {
 	case *unavailableError:
 		// This is the error of a call. net/http reports a cut response as EOF, and a cancellation by its cause.
 		return mayHaveReachedProvider(e.error) ||
-			IsAnyError(e, io.EOF, io.ErrUnexpectedEOF, outcome.ErrDraining, outcome.ErrLeaseLost,
-				outcome.ErrLeaseExpired)
+			IsAnyError(e, io.EOF, io.ErrUnexpectedEOF, sentinel.ErrDraining, sentinel.ErrLeaseLost,
+				sentinel.ErrLeaseExpired)
 	case *net.OpError:
 		return e.Op != "dial"
 	case interface{ Unwrap() error }:

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 )
@@ -56,9 +57,9 @@ func (l *leaseDeadline) expiryCause() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.lost {
-		return outcome.ErrLeaseLost
+		return sentinel.ErrLeaseLost
 	}
-	return outcome.ErrLeaseExpired
+	return sentinel.ErrLeaseExpired
 }
 
 // extendLease writes a StartStep or a RenewLease. The caller holds the write lock.
@@ -78,7 +79,7 @@ func (op *Operation) extendLease(ctx context.Context, ev rules.Event, again func
 	// provider. Either way, this attempt must send nothing more.
 	case w.Outcome != outcome.Applied:
 		op.lease.markLost()
-		return outcome.ErrLeaseLost
+		return sentinel.ErrLeaseLost
 	// The rules allow some steps without a write. Only a write extends the stored lease, and with it the deadline.
 	case w.Write:
 		op.rec = w.Next
@@ -160,8 +161,8 @@ func (h *leaseHeartbeat) run() {
 		began := time.Now()
 		// A step that returns waits for this renewal, so it must not outlast a Lambda invocation.
 		err := h.op.renewLease(ctx, detachedctx.CapToHardDeadline(ctx, h.capToLease(interval)))
-		if errors.Is(err, outcome.ErrLeaseLost) {
-			h.interruptHandler(outcome.ErrLeaseLost)
+		if errors.Is(err, sentinel.ErrLeaseLost) {
+			h.interruptHandler(sentinel.ErrLeaseLost)
 			return
 		}
 		// A lease counts from the start of its write, however slow the response.

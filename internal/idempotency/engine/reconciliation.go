@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -53,7 +53,7 @@ type ReconcileOptions struct {
 // Call it before the lookup: after this write, the old owner can begin no step (provider call).
 // It costs a read and a write.
 //
-// The error wraps [outcome.ErrNotAllowed] if there is nothing to reconcile: the outcome is known, the owner is alive,
+// The error wraps [sentinel.ErrNotAllowed] if there is nothing to reconcile: the outcome is known, the owner is alive,
 // another reconciler has the record, or the operation may run again.
 // In the last case it may wrap [ErrNeedsAttention] too.
 func BeginReconcile(ctx context.Context, eng *Engine, key store.Key, opts ReconcileOptions) (*ReconcileLease, error) {
@@ -80,7 +80,7 @@ func BeginReconcile(ctx context.Context, eng *Engine, key store.Key, opts Reconc
 	}
 	// The rules accepted the event, but there is nothing to look up: they have only flagged an overdue retry.
 	if rec.State != store.StateUnknown {
-		err = fmt.Errorf("%w %s: %w; send its message again", outcome.ErrNotAllowed,
+		err = fmt.Errorf("%w %s: %w; send its message again", sentinel.ErrNotAllowed,
 			rules.StateOf(&rec, eng.Now()), ErrNeedsAttention)
 		return nil, &Error{Op: "begin_reconcile", Key: key, Err: err}
 	}

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"
@@ -168,7 +168,7 @@ func (eng *Engine) redactForReplay(rec store.Record) (store.Result, error) {
 	// A failed record can have a result too: the error response of an HTTP route.
 	case rec.State != store.StateCompleted && (rec.State != store.StateFailed || res == nil):
 		return store.Result{}, fmt.Errorf("%w %s: only a completed operation has a result",
-			outcome.ErrNotAllowed, rules.StateOf(&rec, eng.Now()))
+			sentinel.ErrNotAllowed, rules.StateOf(&rec, eng.Now()))
 	// The record was completed without a result, as by an operator.
 	case res == nil:
 		return store.Result{Omitted: store.OmittedNotKnown}, nil

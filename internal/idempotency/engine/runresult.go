@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -54,13 +55,13 @@ func isPanic(err error) bool {
 func (r *RunResult) Failure(key store.Key) error {
 	wrap := func(err error) error { return &Error{Op: "run", Key: key, Err: err} }
 	handlerErr := r.HandlerErr
-	if errors.Is(handlerErr, outcome.ErrFailed) {
+	if errors.Is(handlerErr, sentinel.ErrFailed) {
 		handlerErr = nestedFailure{handlerErr}
 	}
 	switch {
 	case r.Err != nil && handlerErr == nil:
 		// The effect happened, but was not recorded. A retry with the same key will find out more.
-		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomeUnknown, r.Err))
+		return wrap(fmt.Errorf("%w: %w", sentinel.ErrOutcomeUnknown, r.Err))
 	case r.Err != nil:
 		return wrap(fmt.Errorf("%w: %w", r.Err, handlerErr))
 	case handlerErr == nil:
@@ -68,9 +69,9 @@ func (r *RunResult) Failure(key store.Key) error {
 	case r.State == store.StateFailed, r.State == store.StateTerminated:
 		return wrap(endedBy(r.Record, handlerErr))
 	case r.State == store.StateUnknown:
-		return wrap(fmt.Errorf("%w: %w", outcome.ErrOutcomeUnknown, handlerErr))
+		return wrap(fmt.Errorf("%w: %w", sentinel.ErrOutcomeUnknown, handlerErr))
 	case r.Outcome == outcome.Exhausted:
-		return wrap(fmt.Errorf("%w: %w", outcome.ErrExhausted, handlerErr))
+		return wrap(fmt.Errorf("%w: %w", sentinel.ErrExhausted, handlerErr))
 	}
 	return wrap(handlerErr)
 }
@@ -104,7 +105,7 @@ type nestedFailure struct{ err error }
 func (e nestedFailure) Error() string { return e.err.Error() }
 
 func (e nestedFailure) Is(target error) bool {
-	return !errors.Is(target, outcome.ErrFailed) && errors.Is(e.err, target)
+	return !errors.Is(target, sentinel.ErrFailed) && errors.Is(e.err, target)
 }
 
 func (e nestedFailure) As(target any) bool {
@@ -118,7 +119,7 @@ func FinalErrorOf(rec store.Record) error {
 		return &outcome.FailedError{Reason: rec.Reason}
 	}
 	return fmt.Errorf("%w: it may have had an effect, so never repeat it with a new key: %s",
-		outcome.ErrTerminated, rec.Reason)
+		sentinel.ErrTerminated, rec.Reason)
 }
 
 // A MessageOutcome says what the record means for the message that asked for the operation.

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"
@@ -153,7 +153,7 @@ func (op *Operation) abortStep(ctx context.Context, earlier store.Step, err erro
 		// Running both could pay twice. So skip this step, but let the attempt go on to the same fallback.
 		op.releaseStepGuard(nil)
 		return op.wrapError("step", fmt.Errorf("%w: an earlier attempt went on from %s to another step",
-			outcome.ErrSkipped, earlier.Name))
+			sentinel.ErrSkipped, earlier.Name))
 	}
 	err = op.wrapError("step", err)
 	if rejected {
@@ -353,7 +353,7 @@ func (op *Operation) writeStepStart(ctx context.Context, ev rules.StartStep) err
 		// A lease counts from the first try. If it ended during the effect, the outcome would be unknown.
 		err = op.extendLease(ctx, rules.RenewLease{Owner: op.owner}, again)
 	}
-	if err != nil && failed && errors.Is(op.lease.expiryCause(), outcome.ErrLeaseExpired) &&
+	if err != nil && failed && errors.Is(op.lease.expiryCause(), sentinel.ErrLeaseExpired) &&
 		op.lease.remaining() == 0 {
 		return &stepWriteError{err}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -241,4 +242,4 @@ func (e *apiMisuseError) Is(target error) bool { return target == store.ErrMisco
 type stepDeclinedError struct{ text string }
 
 func (e *stepDeclinedError) Error() string        { return e.text }
-func (e *stepDeclinedError) Is(target error) bool { return target == outcome.ErrDeclined }
+func (e *stepDeclinedError) Is(target error) bool { return target == sentinel.ErrDeclined }

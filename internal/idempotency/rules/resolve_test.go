@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
@@ -28,7 +29,7 @@ func TestBeginReconcileRejectsWhatIsNotToBeReconciled(t *testing.T) {
 		switch taken := mapStore.Get(key).Reconcile.Owner != s.rec.Reconcile.Owner; {
 		case taken && (err != nil || c == nil || c.Record.State != store.StateUnknown):
 			t.Errorf("%s: taken, but got %v, %v", s.name, c, err)
-		case !taken && (!errors.Is(err, outcome.ErrNotAllowed) || c != nil):
+		case !taken && (!errors.Is(err, sentinel.ErrNotAllowed) || c != nil):
 			t.Errorf("%s: not taken, but got %v, %v", s.name, c, err)
 		}
 	}
@@ -74,7 +75,7 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 				Action: rules.ActionAllowRetry, Operator: "ann",
 			})),
 	} {
-		if err == nil || errors.Is(err, outcome.ErrNotAllowed) {
+		if err == nil || errors.Is(err, sentinel.ErrNotAllowed) {
 			t.Errorf("%s: got %v, want an error that asks for it", name, err)
 		}
 	}
@@ -102,7 +103,7 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	err := second(triage.ResolveOutcome(ctx, deduper, loadRecord(ctx, deduper, key), "ann", "again",
 		store.StateRetryable,
 		nil))
-	if !errors.Is(err, outcome.ErrNotAllowed) || seen[3].Outcome != outcome.NotAllowed || seen[3].Err != nil {
+	if !errors.Is(err, sentinel.ErrNotAllowed) || seen[3].Outcome != outcome.NotAllowed || seen[3].Err != nil {
 		t.Errorf("a rejection is an outcome, not a failure of the store: %+v", seen[3])
 	}
 }

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/idempotency/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/internal/triage"
@@ -192,7 +192,7 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 				}
 				done, err := client.Decide(t.Context(), rec, dec)
 				if (err == nil) != (ferr == nil) ||
-					err != nil && (err.Error() != ferr.Error() || !errors.Is(ferr, outcome.ErrNotAllowed)) {
+					err != nil && (err.Error() != ferr.Error() || !errors.Is(ferr, sentinel.ErrNotAllowed)) {
 					t.Errorf("%s, %s: previewed %v, done %v", s.name, verb, ferr, err)
 				}
 				if err != nil {
@@ -249,10 +249,10 @@ func TestEveryDisallowedEventSaysWhy(t *testing.T) {
 					mapStore.Put(seen)
 				}
 				err := decide(t.Context(), client, seen)
-				if !errors.Is(err, outcome.ErrNotAllowed) {
+				if !errors.Is(err, sentinel.ErrNotAllowed) {
 					return
 				}
-				_, why, ok := strings.Cut(err.Error(), outcome.ErrNotAllowed.Error())
+				_, why, ok := strings.Cut(err.Error(), sentinel.ErrNotAllowed.Error())
 				_, why, also := strings.Cut(why, ": ")
 				if !ok || !also || len(why) < 10 {
 					t.Errorf("%s, %s: the error %q does not say why", s.name, name, err)
@@ -316,7 +316,7 @@ func TestDisallowedEventsSayWhatToDo(t *testing.T) {
 				}
 				err := decisions()[c.decide](t.Context(), newClient(t, mapStore, byMode["no_rerun"], dedupe.Config{}),
 					seen)
-				if !errors.Is(err, outcome.ErrNotAllowed) || !strings.Contains(fmt.Sprint(err), c.want) {
+				if !errors.Is(err, sentinel.ErrNotAllowed) || !strings.Contains(fmt.Sprint(err), c.want) {
 					t.Errorf("got %v, want it to say %q", err, c.want)
 				}
 			})

@@ -1,16 +1,35 @@
 // Package sentinel holds the errors that packages share without importing each other.
 package sentinel
 
-import (
-	"errors"
+import "errors"
 
-	"github.com/claimonce/claimonce/dedupe/outcome"
+// Package dedupe exports and documents these errors. Each text begins with a code that never changes.
+var (
+	ErrKeyReuse            = errors.New("idempotency_key_reuse")
+	ErrOperationNameShared = errors.New("operation_name_shared: a worker, an HTTP route and SendTx each need their " +
+		"own operation name; rename the route's operation, or for SendTx follow docs/producer.md#operation_name_shared")
+	ErrInProgress         = errors.New("request_in_progress")
+	ErrOutcomeUnknown     = errors.New("outcome_unknown")
+	ErrFailed             = errors.New("operation_failed")
+	ErrTerminated         = errors.New("operation_terminated")
+	ErrExhausted          = errors.New("attempts_exhausted")
+	ErrNoResult           = errors.New("completed_without_result")
+	ErrOlderThanWindow    = errors.New("older_than_window")
+	ErrMalformedCreatedAt = errors.New("created_at_malformed")
 )
 
+// Package dedupe exports and documents these errors too.
 var (
-	// ErrDraining is the cause of a handler's canceled context when its worker stops.
-	// It is here for package worker, which may import nothing of dedupe.
-	ErrDraining = outcome.ErrDraining
+	ErrNotAllowed   = errors.New("not allowed by the record's state")
+	ErrDeclined     = errors.New("the step was declined")
+	ErrSkipped      = errors.New("the step is skipped")
+	ErrLeaseLost    = errors.New("lease lost")
+	ErrLeaseExpired = errors.New("lease expired: the store did not confirm it in time")
+	ErrDraining     = errors.New("worker is draining")
+)
+
+// These errors are not public.
+var (
 	// ErrLeftToRelay matches a failure to send outbox messages that a background sender (outbox.Relay) will retry. The
 	// HTTP middleware can then report success, instead of asking its client to retry.
 	ErrLeftToRelay = errors.New("left to the relay")
