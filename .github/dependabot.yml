@@ -11,7 +11,6 @@ updates:
       - /tests
       - /tests/bench
       - /tests/clients
-      - /tests/routers
       - /tests/tools/lambda
       - /store/postgres
     schedule: {interval: monthly}

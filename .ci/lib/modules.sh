@@ -3,7 +3,7 @@
 
 # These modules have heavy dependencies. They stay outside go.work, and are tested with GOWORK=off.
 # shellcheck disable=SC2034 # lint/repo uses it
-OUTSIDE_WORK=(examples/stripe tests/bench tests/clients tests/routers tests/tools/lambda)
+OUTSIDE_WORK=(examples/stripe tests/bench tests/clients tests/tools/lambda)
 
 modules() { go list -m -f '{{.Dir}}'; }
 

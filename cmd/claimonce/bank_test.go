@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -97,7 +97,7 @@ func (b *bank) lose(id string) {
 		TableName: new("claimonce"),
 		Key:       map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: keyOf(id).StoreID()}},
 	})
-	consoletest.Must(b.t, err)
+	basetest.Must(b.t, err)
 }
 
 // wantPaid takes the amounts in ascending order.
@@ -112,14 +112,14 @@ func (b *bank) wantPaid(want ...int) {
 func (b *bank) wantStatus(id string, want dedupe.State) {
 	b.t.Helper()
 	status, err := dedupe.StatusOf[string](b.t.Context(), b.dedupeClient(dedupe.Config{}), keyOf(id))
-	consoletest.Must(b.t, err)
-	consoletest.WantEqual(b.t, "the state of "+id, status.State, want)
+	basetest.Must(b.t, err)
+	basetest.WantEqual(b.t, "the state of "+id, status.State, want)
 }
 
 // linesFile writes a file that is dated in fake time, and returns its path.
 func (h *harness) linesFile(name string, lines ...string) string {
 	path := h.file(name, strings.Join(lines, "\n")+"\n")
-	consoletest.Must(h.t, os.Chtimes(path, time.Now(), time.Now()))
+	basetest.Must(h.t, os.Chtimes(path, time.Now(), time.Now()))
 	return path
 }
 

@@ -11,7 +11,6 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
-	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -44,7 +43,7 @@ func TestTwoHundredRefundsRunAgainWithTwoCommands(t *testing.T) {
 				b.drain()
 				b.wantPaid(amounts...)
 				trail := b.does("decisions", 0)
-				consoletest.WantEqual(t, "audit entries", strings.Count(trail, state+" → retryable"), refunds)
+				basetest.WantEqual(t, "audit entries", strings.Count(trail, state+" → retryable"), refunds)
 			})
 		})
 	}
@@ -87,7 +86,7 @@ func TestAListIsPreviewedAndItsOtherStatesAreSkipped(t *testing.T) {
 		before := b.standing()
 		b.does(retry, 0)
 		b.does(retry+" --json", 0)
-		consoletest.WantEqual(t, "the table after a preview", b.standing(), before)
+		basetest.WantEqual(t, "the table after a preview", b.standing(), before)
 		b.does(retry+" --json --yes", exitRejected)
 		b.does("terminate --yes"+b.listFlags("unknown", "in-doubt"), exitRejected)
 		b.does("resolve --yes"+b.listFlags("unknown", "in-doubt"), exitRejected)
@@ -106,7 +105,7 @@ func TestABadListOrFlagChangesNothing(t *testing.T) {
 		b.leave("o1", true, errDeclined)
 		terminate := "terminate --yes" + b.listFlags("failed", "o1") + " "
 		future, tomorrow := b.linesFile("future.txt", "o1"), time.Now().Add(day)
-		consoletest.Must(t, os.Chtimes(future, tomorrow, tomorrow))
+		basetest.Must(t, os.Chtimes(future, tomorrow, tomorrow))
 		before := b.standing()
 		for _, c := range []struct {
 			flags, says string // A repeated flag replaces the first.
@@ -134,7 +133,7 @@ func TestABadListOrFlagChangesNothing(t *testing.T) {
 			wantTexts(t, b.does(terminate+c.flags, c.code), c.says)
 		}
 		wantTexts(t, b.does("terminate o1 --state unknown --reason x --yes", exitUsage), "--state needs --keys")
-		consoletest.WantEqual(t, "the table", b.standing(), before)
+		basetest.WantEqual(t, "the table", b.standing(), before)
 		b.does(terminate, 0)
 		b.wantState(keyOf("o1"), store.StateTerminated)
 	})
@@ -150,7 +149,7 @@ func TestALongRunShowsProgressAndContinuesAfterAnInterrupt(t *testing.T) {
 		ctx, stop := context.WithTimeout(t.Context(), 3*time.Minute)
 		defer stop()
 		code, _, errs := b.runIn(ctx, retry+" --rate 0.01")
-		consoletest.WantEqual(t, "exit code", code, exitInterrupted)
+		basetest.WantEqual(t, "exit code", code, exitInterrupted)
 		wantTexts(t, errs, "2 keys decided so far", "decided: 2", "run the same command again")
 		wantTexts(t, b.does(retry, exitRejected), "decided: 1")
 		b.wantState(keyOf("o3"), store.StateRetryable)

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
@@ -167,7 +167,7 @@ func TestAnOperatorCompletesTheInterruptedStep(t *testing.T) {
 		if logs == "" || strings.Contains(logs, "EUR") {
 			t.Errorf("got %s, want the operation without its labels", logs)
 		}
-		consoletest.WantEqual(t, "calls", payout.RunOnce(t.Context(), nil), "notify(tr_9)")
+		basetest.WantEqual(t, "calls", payout.RunOnce(t.Context(), nil), "notify(tr_9)")
 		h.wantState(payout.Key, store.StateCompleted)
 	})
 }
@@ -234,7 +234,7 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 				}
 				s.send("order-1")
 				s.work(10 * time.Minute)
-				consoletest.WantEqual(t, "dead letters", s.dead(), 1)
+				basetest.WantEqual(t, "dead letters", s.dead(), 1)
 
 				source = "" // The new worker takes its queue's name.
 				recovery = reconcile.Lookup(time.Minute, find)
@@ -248,7 +248,7 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 				remedy(s, &source)
 				s.work(10 * time.Minute)
 				s.wantState(keyOf("order-1"), store.StateCompleted)
-				consoletest.WantEqual(t, "payments", payments, 1)
+				basetest.WantEqual(t, "payments", payments, 1)
 			})
 		})
 	}
@@ -266,7 +266,7 @@ func TestALongLoopIsFinishedWithThePrintedCommand(t *testing.T) {
 		_, command, _ := strings.Cut(s.does("inspect p-1 -o refund -t acme", 0), "\n  claimonce resolve ")
 		command, _, _ = strings.Cut(command, "\n")
 		args, err := words("claimonce resolve " + strings.ReplaceAll(command, "…", "tr_9") + " --yes")
-		consoletest.Must(s.t, err)
+		basetest.Must(s.t, err)
 		if code, out, errs := s.runArgs(s.t.Context(), args); code != 0 {
 			s.t.Fatalf("%q: got exit %d and %s%s, want 0", args, code, out, errs)
 		}
@@ -274,7 +274,7 @@ func TestALongLoopIsFinishedWithThePrintedCommand(t *testing.T) {
 		s.work(time.Minute)
 		s.wantState(keyOf("p-1"), store.StateCompleted)
 		for i := range rules.MaxSteps {
-			consoletest.WantEqual(s.t, fmt.Sprint("runs of round ", i), s.runs[consoletest.LongestLoopStepName(i)], 1)
+			basetest.WantEqual(s.t, fmt.Sprint("runs of round ", i), s.runs[consoletest.LongestLoopStepName(i)], 1)
 		}
 	})
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
-	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/localstack/awstest"
@@ -117,25 +117,25 @@ func (d *drill) badDeploy() {
 func theReasonIsFound(d *drill) {
 	d.badDeploy()
 	d.sees("dead-letters", "body_malformed", subject, "--invalid")
-	consoletest.WantEqual(d.t, "dead letters", d.dead(), 1)
+	basetest.WantEqual(d.t, "dead letters", d.dead(), 1)
 }
 
 func theWorkerIsRolledBack(d *drill) {
 	d.badDeploy()
 	d.applies("redrive") // This is too early, and loses nothing.
 	d.work(moment)
-	consoletest.WantEqual(d.t, "dead letters", d.dead(), 1)
+	basetest.WantEqual(d.t, "dead letters", d.dead(), 1)
 
 	d.deploy(func(*consumer.Config) {})
 	d.applies("redrive")
 	d.wantEnd(store.StateCompleted, 1)
-	consoletest.WantEqual(d.t, "dead letters", d.dead(), 0)
+	basetest.WantEqual(d.t, "dead letters", d.dead(), 0)
 }
 
 func theProducerSendsAgain(d *drill) {
 	d.put(d.queue, `"1"`, queue.DefaultKeyAttribute, subject)
 	d.work(moment)
-	consoletest.WantEqual(d.t, "dead letters", d.dead(), 1)
+	basetest.WantEqual(d.t, "dead letters", d.dead(), 1)
 	d.send(subject)
 	d.wantEnd(store.StateCompleted, 1)
 
@@ -270,11 +270,11 @@ func aRequestInDoubtIsCorrected(d *drill) {
 }
 
 func unknownOutcomesAreCounted(d *drill) {
-	consoletest.WantEqual(d.t, "count", d.types("list", 0), "0")
+	basetest.WantEqual(d.t, "count", d.types("list", 0), "0")
 	d.leave("order-1", true, errReset)
 	d.leave("order-2", true, errReset)
 	d.leave("order-3", true, nil)
-	consoletest.WantEqual(d.t, "count", d.types("list", 0), "2")
+	basetest.WantEqual(d.t, "count", d.types("list", 0), "2")
 }
 
 func oneOrderIsUnavailable(d *drill) {
@@ -283,7 +283,7 @@ func oneOrderIsUnavailable(d *drill) {
 	d.wantSays("list", "unavailable for hours")
 	d.applies("terminate")
 	d.wantEnd(store.StateTerminated, 0)
-	consoletest.WantEqual(d.t, "dead letters", d.dead(), 1)
+	basetest.WantEqual(d.t, "dead letters", d.dead(), 1)
 }
 
 func theQueueWasRenamed(d *drill) {
@@ -375,7 +375,7 @@ func (d *drill) wantReceipts(want int) {
 	d.t.Helper()
 	d.wantEnd(store.StateCompleted, 1)
 	d.wantNo(d.does("inspect "+keyOf(subject).StoreID(), 0), "not sent")
-	consoletest.WantEqual(d.t, "receipts", len(d.server.Messages("receipts")), want)
+	basetest.WantEqual(d.t, "receipts", len(d.server.Messages("receipts")), want)
 }
 
 func theDestinationIsMissing(d *drill) {
@@ -395,7 +395,7 @@ func theRefundBecameADeadLetter(d *drill) {
 	createQueue()
 	d.applies("redrive")
 	d.wantReceipts(1)
-	consoletest.WantEqual(d.t, "dead letters", d.dead(), 0)
+	basetest.WantEqual(d.t, "dead letters", d.dead(), 0)
 }
 
 func theMessagesAreSentByHand(d *drill) {

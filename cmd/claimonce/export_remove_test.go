@@ -10,8 +10,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
-	"github.com/claimonce/claimonce/internal/idempotency/engine"
-	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
@@ -58,9 +58,9 @@ func TestExportCopiesBeforeItRemoves(t *testing.T) {
 		if !strings.Contains(printed, "Wrote 3 records") || !strings.Contains(printed, "Removed 2 expired") {
 			t.Errorf("got %q", printed)
 		}
-		consoletest.WantEqual(t, "items left: young, lost and other", len(h.server.Items("claimonce")), 3)
+		basetest.WantEqual(t, "items left: young, lost and other", len(h.server.Items("claimonce")), 3)
 		lines := linesByKey(t, text)
-		consoletest.WantEqual(t, "the compressed result", string(lines["big"].Result.JSON), `"`+big+`"`)
+		basetest.WantEqual(t, "the compressed result", string(lines["big"].Result.JSON), `"`+big+`"`)
 		if got := lines["sealed"].Result; got.Stored == nil || string(got.Stored.Body) != "sealed7" {
 			t.Errorf("got %+v, want the sealed result as it was stored", got)
 		}
@@ -81,7 +81,7 @@ func TestRemovalLeavesARecordThatTheFileLacks(t *testing.T) {
 		}
 		time.Sleep(30 * day)
 		h.does("export --result --remove --resume "+path, 0)
-		consoletest.WantEqual(t, "items left", len(h.server.Items("claimonce")), len(written))
+		basetest.WantEqual(t, "items left", len(h.server.Items("claimonce")), len(written))
 	})
 }
 
@@ -94,7 +94,7 @@ func TestAFailedRemovalKeepsTheFile(t *testing.T) {
 		if out := h.does("export --result --remove "+path, exitFailed); !strings.Contains(out, "Keep that file") {
 			t.Errorf("got %q, want it to say that the file is complete", out)
 		}
-		consoletest.WantEqual(t, "lines", len(linesByKey(t, readFile(t, path))), 1)
+		basetest.WantEqual(t, "lines", len(linesByKey(t, readFile(t, path))), 1)
 	})
 }
 
@@ -139,7 +139,7 @@ func TestExportStripsWhatNeverExpires(t *testing.T) {
 				t.Errorf("got %q and %s, want the record copied and stripped", printed, text)
 			}
 			text, _ = h.export("--result --remove", "c.jsonl")
-			consoletest.WantEqual(t, "a later export", text, "")
+			basetest.WantEqual(t, "a later export", text, "")
 
 			rec := h.wantState(keyOf("k"), store.StateCompleted)
 			res, err := engine.FromClient(h.dedupeClient(dedupe.Config{})).ReplayResult(t.Context(), rec)
@@ -198,7 +198,7 @@ func TestPurgeAndExportLeaveOpenWork(t *testing.T) {
 
 			<-time.After(400 * day)
 			h.does(command, 0)
-			consoletest.WantEqual(t, command+": items", len(h.server.Items("claimonce")), 4)
+			basetest.WantEqual(t, command+": items", len(h.server.Items("claimonce")), 4)
 			h.wantState(keyOf("unknown"), store.StateUnknown)
 			for _, id := range []string{"partial", "in-doubt", "exhausted"} {
 				h.wantState(keyOf(id), store.StateRetryable)

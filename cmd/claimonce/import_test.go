@@ -10,7 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -45,7 +45,7 @@ func TestImportRecordsNewKeysAndNamesTheUnfinishedOnes(t *testing.T) {
 			t.Error("a preview has changed the table")
 		}
 		code, script, _ := h.run(line + " --yes")
-		consoletest.WantEqual(t, "exit code", code, exitRejected)
+		basetest.WantEqual(t, "exit code", code, exitRejected)
 		h.runScript(script)
 		h.does(line+" --yes", exitOK)
 		h.does("inspect lost -o refund -t acme", exitOK)
@@ -53,7 +53,7 @@ func TestImportRecordsNewKeysAndNamesTheUnfinishedOnes(t *testing.T) {
 
 		for id := range strings.FieldsSeq(h.input) {
 			rec := h.wantState(keyOf(id), store.StateCompleted)
-			consoletest.WantEqual(t, id+" is imported", rec.Imported, id == "lost")
+			basetest.WantEqual(t, id+" is imported", rec.Imported, id == "lost")
 		}
 		if kept := time.Until(h.wantState(keyOf("lost"), store.StateCompleted).ExpiresAt); kept < 29*24*time.Hour {
 			t.Errorf("the record is kept for %v, want 29 days", kept)
@@ -95,7 +95,7 @@ func TestALetterFromBeforeTheImportOfItsFailureStays(t *testing.T) {
 		if want := "it is terminated (declined)"; !strings.Contains(out, want) {
 			t.Errorf("got %q, want %q", out, want)
 		}
-		consoletest.WantEqual(t, "dead letters", s.dead(), 1)
+		basetest.WantEqual(t, "dead letters", s.dead(), 1)
 		h.wantState(keyOf("order-1"), store.StateTerminated)
 	})
 }
@@ -109,14 +109,14 @@ func TestAKeyImportedAsTerminatedRunsOnlyAfterAnOperatorAllowsIt(t *testing.T) {
 		s.work(time.Minute)
 		h.does("redrive -o refund --queue refunds --yes", exitRejected)
 		s.work(time.Minute)
-		consoletest.WantEqual(t, "runs", s.runs["order-1"], 0)
-		consoletest.WantEqual(t, "dead letters", s.dead(), 1)
+		basetest.WantEqual(t, "runs", s.runs["order-1"], 0)
+		basetest.WantEqual(t, "dead letters", s.dead(), 1)
 
 		h.does("allow-retry order-1 -o refund -t acme --reason owed --yes"+h.seen("order-1"), exitOK)
 		h.does("redrive -o refund --queue refunds --yes", exitOK)
 		s.work(time.Minute)
-		consoletest.WantEqual(t, "runs", s.runs["order-1"], 1)
-		consoletest.WantEqual(t, "imported", h.wantState(keyOf("order-1"), store.StateCompleted).Imported, false)
+		basetest.WantEqual(t, "runs", s.runs["order-1"], 1)
+		basetest.WantEqual(t, "imported", h.wantState(keyOf("order-1"), store.StateCompleted).Imported, false)
 	})
 }
 
@@ -131,7 +131,7 @@ func TestAPaidListOverrulesAnImportedFailure(t *testing.T) {
 		h.does(line, exitOK)
 		s.send("order-1")
 		s.work(time.Minute)
-		consoletest.WantEqual(t, "runs and dead letters", s.runs["order-1"]+s.dead(), 0)
+		basetest.WantEqual(t, "runs and dead letters", s.runs["order-1"]+s.dead(), 0)
 	})
 }
 
@@ -169,8 +169,8 @@ func TestWorkerSkipsAnImportedKeyUntilAnOperatorUndoesTheImport(t *testing.T) {
 		h.does("import -o refund --reason restored --yes -", exitOK)
 		s.send("order-1")
 		s.work(time.Minute)
-		consoletest.WantEqual(t, "runs", s.runs["order-1"], 0)
-		consoletest.WantEqual(t, "messages", len(s.server.Messages("refunds"))+s.dead(), 0)
+		basetest.WantEqual(t, "runs", s.runs["order-1"], 0)
+		basetest.WantEqual(t, "messages", len(s.server.Messages("refunds"))+s.dead(), 0)
 		h.wantSays("list --state completed", "order-1")
 
 		const retry = "allow-retry order-1 -o refund -t acme --reason mistake --yes"
@@ -179,7 +179,7 @@ func TestWorkerSkipsAnImportedKeyUntilAnOperatorUndoesTheImport(t *testing.T) {
 		h.does(retry+h.seen("order-1"), exitOK)
 		s.send("order-1")
 		s.work(time.Minute)
-		consoletest.WantEqual(t, "runs", s.runs["order-1"], 1)
+		basetest.WantEqual(t, "runs", s.runs["order-1"], 1)
 	})
 }
 
@@ -252,10 +252,10 @@ func TestAnImportedKeyIsADuplicateUnderEachSettingOfTheClaim(t *testing.T) {
 			s.change = change
 			s.send("order-1")
 			s.work(time.Minute)
-			consoletest.WantEqual(t, name+": runs", s.runs["order-1"], 0)
-			consoletest.WantEqual(t, name+": messages", len(s.server.Messages("refunds"))+s.dead(), 0)
+			basetest.WantEqual(t, name+": runs", s.runs["order-1"], 0)
+			basetest.WantEqual(t, name+": messages", len(s.server.Messages("refunds"))+s.dead(), 0)
 		}
-		consoletest.WantEqual(t, "keys counted as new", limit.made, 0)
+		basetest.WantEqual(t, "keys counted as new", limit.made, 0)
 	})
 }
 
@@ -300,7 +300,7 @@ func TestImportWritesOnlyInTheActiveRegion(t *testing.T) {
 		s := openShop(h)
 		s.send("order-1")
 		s.work(time.Minute)
-		consoletest.WantEqual(t, "runs and messages", s.runs["order-1"]+len(s.server.Messages("refunds"))+s.dead(), 0)
+		basetest.WantEqual(t, "runs and messages", s.runs["order-1"]+len(s.server.Messages("refunds"))+s.dead(), 0)
 		_, printed := h.export("--result --remove", "all.jsonl")
 		if !strings.Contains(printed, "Wrote 1 record ") {
 			t.Errorf("got %q, want the record without the region's item", printed)

@@ -15,7 +15,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
@@ -193,20 +194,20 @@ func withDerivedState(rec store.Record, state string) store.Record {
 
 func TestAStateHasOneNameInTheDocsOnTheCommandLineAndInTheConsole(t *testing.T) {
 	statesPage, err := os.ReadFile("../../docs/states.md")
-	consoletest.Must(t, err)
+	basetest.Must(t, err)
 	rows := regexp.MustCompile("(?m)^\\| `(.+)` \\|.*\\| (yes|no) \\|$").FindAllStringSubmatch(string(statesPage), -1)
 	onCall(t, func(t *testing.T, h *harness) {
 		table, err := dynamo.New(dynamodb.NewFromConfig(h.aws()), "claimonce", dynamo.Config{})
-		consoletest.Must(t, err)
+		basetest.Must(t, err)
 		client := triage.Client{Dedupe: h.dedupeClient(dedupe.Config{})}
 		causes, states := map[triage.WaitCause]bool{}, map[dedupe.State]bool{}
 		for i, row := range rows {
 			name, rec := row[1], recordNamed(row[1], keyOf(strconv.Itoa(i)))
 			_, err := table.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(time.Now()), rec)
-			consoletest.Must(t, err)
+			basetest.Must(t, err)
 			cause, id := client.Advise(rec).Cause, rec.Key.StoreID()
 			causes[cause], states[client.StateOf(rec)] = true, true
-			consoletest.WantEqual(t, name+" needs attention", cause.NeedsAttention(), row[2] == "yes")
+			basetest.WantEqual(t, name+" needs attention", cause.NeedsAttention(), row[2] == "yes")
 			h.wantSays("inspect "+id, "  "+name+"\n")
 			h.wantSays("list --state "+string(client.StateOf(rec)), "  "+withCompletedSteps(name, rec)+"  ")
 			h.console("", func(b consoletest.BrowserPage) {
@@ -217,8 +218,8 @@ func TestAStateHasOneNameInTheDocsOnTheCommandLineAndInTheConsole(t *testing.T) 
 				}
 			})
 		}
-		consoletest.WantEqual(t, "causes in docs/states.md", len(causes), int(triage.CauseNone)+1)
-		consoletest.WantEqual(t, "states in docs/states.md", len(states), len(triage.ListableStates()))
+		basetest.WantEqual(t, "causes in docs/states.md", len(causes), int(triage.CauseNone)+1)
+		basetest.WantEqual(t, "states in docs/states.md", len(states), len(triage.ListableStates()))
 	})
 }
 

@@ -67,7 +67,7 @@ func TestAMovedDeadLetterIsCheckedOnlyAgainstItsOwnOperationsRecord(t *testing.T
 		s.wantSays(redrive+"-o refund -o mail --type order.refund=refund --yes", "OPERATION", "refunds: 2")
 		s.work(time.Minute)
 		s.wantState(mailKey("order-17"), store.StateCompleted)
-		consoletest.WantEqual(s.t, "refunds", s.runs["order-17"], 1)
+		basetest.WantEqual(s.t, "refunds", s.runs["order-17"], 1)
 	})
 }
 
@@ -130,7 +130,7 @@ func TestALetterOfAnUnknownTypeKeepsTheIDThatIsItsKey(t *testing.T) {
 		s.change = newer
 		s.work(time.Minute)
 		s.wantState(keyOf(first), store.StateCompleted)
-		consoletest.WantEqual(t, "operations that ran", len(s.runs), 1)
+		basetest.WantEqual(t, "operations that ran", len(s.runs), 1)
 	})
 }
 
@@ -144,7 +144,7 @@ func TestTheConsoleShowsAQueueWithSeveralOperationsOnce(t *testing.T) {
 			b.Get("").WantText(" 2 dead letters")
 			previewRedrive(b).Submit("Do all 2", "reason=fixed", "count=2").WantHTML("2 done")
 		})
-		consoletest.WantEqual(s.t, "dead letters", s.dead(), 0)
+		basetest.WantEqual(s.t, "dead letters", s.dead(), 0)
 	})
 }
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -40,11 +40,11 @@ func aStatementResolvesCallsWithoutTenants(d *drill) {
 func (d *drill) resolvesFromStatement(tenant string) {
 	d.leavesUnknownPaymentsAndAStatement()
 	report := d.comparesAsJSON()
-	consoletest.WantEqual(d.t, "unpaid keys while a booked one is unknown", d.listsUnpaid(report), "")
+	basetest.WantEqual(d.t, "unpaid keys while a booked one is unknown", d.listsUnpaid(report), "")
 
 	args, err := words(d.runsShell(map[string]string{"found.jsonl": report}, "complete.sh",
 		"booked=", "decide=", "jq -r"))
-	consoletest.Must(d.t, err)
+	basetest.Must(d.t, err)
 	if code, _, stderr := d.runArgs(d.t.Context(), args); code != 0 {
 		d.t.Fatalf("%q: got exit %d, want 0\n%s", args, code, stderr)
 	}
@@ -59,7 +59,7 @@ func (d *drill) resolvesFromStatement(tenant string) {
 	d.wantState(key("unpaid"), store.StateCompleted)
 	d.wantState(key("booked"), store.StateCompleted)
 	d.wantSays("inspect --result "+key("booked").StoreID(), "re_500")
-	consoletest.WantEqual(d.t, "payments", d.payments, 4)
+	basetest.WantEqual(d.t, "payments", d.payments, 4)
 }
 
 // Of the four refunds, early and late are paid although the statement lacks them.
@@ -98,7 +98,7 @@ func (d *drill) runsShell(inputs map[string]string, output string, parts ...stri
 	d.t.Helper()
 	dir := d.t.TempDir()
 	for name, text := range inputs {
-		consoletest.Must(d.t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+		basetest.Must(d.t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	var script []string
 	for _, part := range parts {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
-	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/largetable"
 	"github.com/claimonce/claimonce/store"
 )
@@ -54,7 +53,7 @@ func (h *harness) timeScan(line string, records int64) time.Duration {
 		h.interruptAfter(5*time.Second, line)
 	} else {
 		h.does(line+" --rate 92593", exitOK)
-		consoletest.WantEqual(h.t, "records read", h.large.Usage().Records, records)
+		basetest.WantEqual(h.t, "records read", h.large.Usage().Records, records)
 	}
 	return time.Since(began)
 }

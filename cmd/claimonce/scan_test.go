@@ -13,7 +13,6 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
-	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/largetable"
 	"github.com/claimonce/claimonce/localstack/awstest"
@@ -90,7 +89,7 @@ func (h *harness) grow(records int64) {
 				return "re_" + largetable.TemplateID, nil
 			})
 		})
-	consoletest.Must(h.t, err)
+	basetest.Must(h.t, err)
 	h.large.SetRecordCount(records)
 }
 
@@ -148,9 +147,9 @@ func TestAParallelExportResumesWithEachRecordOnce(t *testing.T) {
 		h.interruptAfter(220*time.Millisecond, "export --rate 0 --resume "+path)
 		h.wantSays("export --resume "+path, "Wrote 20001 records")
 		rows := slices.Sorted(strings.Lines(readFile(t, path)))
-		consoletest.WantEqual(t, "rows with header and template", len(rows), records+2)
-		consoletest.WantEqual(t, "distinct rows", len(slices.Compact(rows)), records+2)
-		consoletest.WantEqual(t, "parallel", h.large.Usage().MaxInFlight > 1, true)
+		basetest.WantEqual(t, "rows with header and template", len(rows), records+2)
+		basetest.WantEqual(t, "distinct rows", len(slices.Compact(rows)), records+2)
+		basetest.WantEqual(t, "parallel", h.large.Usage().MaxInFlight > 1, true)
 	})
 }
 

@@ -12,7 +12,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
-	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -89,10 +88,10 @@ func TestAMessageWithTenAttributesKeepsItsOperationsName(t *testing.T) {
 		}
 		s.put(s.queue, "1", ten...)
 		s.work(35 * time.Minute)
-		consoletest.WantEqual(t, "the dead letter's", s.server.Messages("refunds-dlq")[0].Attributes["Operation-Name"],
+		basetest.WantEqual(t, "the dead letter's", s.server.Messages("refunds-dlq")[0].Attributes["Operation-Name"],
 			"mail")
 		s.does("redrive --invalid --yes -o mail --queue refunds", 0)
-		consoletest.WantEqual(t, "the copy's", s.server.Messages("refunds")[0].Attributes["Operation-Name"], "mail")
+		basetest.WantEqual(t, "the copy's", s.server.Messages("refunds")[0].Attributes["Operation-Name"], "mail")
 		s.change = withMail
 		s.work(time.Minute)
 		s.wantState(mailKey("order-17"), store.StateCompleted)

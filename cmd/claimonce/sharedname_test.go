@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -29,11 +29,11 @@ import (
 func (b *bank) post(operation, id string, cents int) {
 	b.t.Helper()
 	table, err := dynamo.New(dynamodb.NewFromConfig(b.aws()), "claimonce", dynamo.Config{})
-	consoletest.Must(b.t, err)
+	basetest.Must(b.t, err)
 	e, err := idemhttp.New(table, idemhttp.Config{
 		Tenant: func(*http.Request) string { return "acme" }, Dedupe: dedupe.Config{Window: 2 * day},
 	})
-	consoletest.Must(b.t, err)
+	basetest.Must(b.t, err)
 	accept := func(_ context.Context, op *dedupe.Operation, cents int) (string, error) {
 		b.enqueue(op.Key().ID, cents)
 		return "queued", nil
@@ -42,7 +42,7 @@ func (b *bank) post(operation, id string, cents int) {
 	request.Header.Set("Idempotency-Key", id)
 	response := httptest.NewRecorder()
 	idemhttp.JSON(e, operation, dedupe.AtLeastOnce(), http.StatusAccepted, accept).ServeHTTP(response, request)
-	consoletest.WantEqual(b.t, "status", response.Code, http.StatusAccepted)
+	basetest.WantEqual(b.t, "status", response.Code, http.StatusAccepted)
 	b.drain()
 }
 
@@ -60,7 +60,7 @@ func TestASharedNameIsFixedByRenamingANewWorker(t *testing.T) {
 		b.redriveAll(0) // The dead letter names the old operation.
 		b.post("refund", "order-1", 1200)
 		b.wantPaid(1200)
-		consoletest.WantEqual(t, "dead letters", b.dead(), 0)
+		basetest.WantEqual(t, "dead letters", b.dead(), 0)
 	})
 }
 
@@ -71,18 +71,18 @@ func TestASharedNameIsFixedByRenamingTheRoute(t *testing.T) {
 		b.wantSays("redrive --queue refunds", deadletter.OperationNameShared, "runbooks.md#claimoncedeadletters")
 
 		for range 2 { // In the second round, the dead letter comes from the client's retry.
-			consoletest.WantEqual(t, "dead letters", b.dead(), 1)
+			basetest.WantEqual(t, "dead letters", b.dead(), 1)
 			b.order("order-1-v2", 1200)
 			purge := &awssqs.PurgeQueueInput{QueueUrl: new(b.queue + "-dlq")}
 			_, err := awssqs.NewFromConfig(b.aws()).PurgeQueue(t.Context(), purge)
-			consoletest.Must(t, err)
+			basetest.Must(t, err)
 			time.Sleep(time.Minute) // SQS needs that long for a purge.
 			b.post("accept-refund", "order-1", 1200)
 		}
 		b.post("accept-refund", "order-2", 3000)
 		b.order("order-0", 500)
 		b.wantPaid(500, 1200, 3000)
-		consoletest.WantEqual(t, "dead letters", b.dead(), 0)
+		basetest.WantEqual(t, "dead letters", b.dead(), 0)
 	})
 }
 
@@ -104,25 +104,25 @@ func TestALetterOfASharedNameStaysOnceTheRoutesRecordExpires(t *testing.T) {
 func (b *bank) produce(operation, id string, cents int) dedupe.State {
 	b.t.Helper()
 	table, err := dynamo.New(dynamodb.NewFromConfig(b.aws()), "claimonce", dynamo.Config{})
-	consoletest.Must(b.t, err)
+	basetest.Must(b.t, err)
 	sender := outbox.SendFunc(func(context.Context, store.OutboxBatch) error {
 		b.enqueue(id, cents)
 		return nil
 	})
 	client, err := dedupe.NewClient(table, dedupe.Config{Sender: sender})
-	consoletest.Must(b.t, err)
+	basetest.Must(b.t, err)
 	key := dedupe.Key{Tenant: "acme", Operation: operation, ID: id}
-	consoletest.Must(b.t, dynamo.SendTx(b.t.Context(), client, nil, key,
+	basetest.Must(b.t, dynamo.SendTx(b.t.Context(), client, nil, key,
 		dedupe.OutboxMessage{To: b.queue, Key: "m-" + id}))
 	b.drain()
 	status, err := dedupe.StatusOf[string](b.t.Context(), client, key)
-	consoletest.Must(b.t, err)
+	basetest.Must(b.t, err)
 	return status.State
 }
 
 func TestAProducersRecordIsNeverWorkDone(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
-		consoletest.WantEqual(t, "state", b.produce("refund", "order-1", 1200), dedupe.StateEnqueued)
+		basetest.WantEqual(t, "state", b.produce("refund", "order-1", 1200), dedupe.StateEnqueued)
 		b.wantPaid()
 		for command, want := range map[string]string{
 			"inspect order-1 -o refund -t acme": "SendTx wrote this record",

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -166,6 +166,6 @@ func TestAMistakenResolveIsPaidUnderANewKey(t *testing.T) {
 		b.redriveAll(0)
 		b.wantState(keyOf("o1-v2"), store.StateCompleted)
 		b.wantPaid(1200)
-		consoletest.WantEqual(t, "dead letters", b.dead(), 0)
+		basetest.WantEqual(t, "dead letters", b.dead(), 0)
 	})
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
-	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 )
@@ -72,7 +71,7 @@ func TestImportRejectsAMisspelledName(t *testing.T) {
 		} {
 			wantTexts(t, h.does("import --reason lost - "+flags, exitNotFound), says, "--skip-name-check")
 		}
-		consoletest.WantEqual(t, "items", len(h.server.Items("claimonce")), 1)
+		basetest.WantEqual(t, "items", len(h.server.Items("claimonce")), 1)
 	})
 }
 
@@ -119,13 +118,13 @@ func TestTheSearchForANameIsBounded(t *testing.T) {
 		h.server.ResetCalls()
 		problem, err := a.sampleTableForScopeTypos(t.Context(), typoCheckForScope(triage.Scope{Operation: "refund"}),
 			25)
-		consoletest.Must(t, err)
-		consoletest.WantEqual(t, "problem of a common name", problem, "")
-		consoletest.WantEqual(t, "calls for a common name", len(h.server.Calls()), 1)
+		basetest.Must(t, err)
+		basetest.WantEqual(t, "problem of a common name", problem, "")
+		basetest.WantEqual(t, "calls for a common name", len(h.server.Calls()), 1)
 
 		problem, err = a.sampleTableForScopeTypos(t.Context(), typoCheckForScope(triage.Scope{Tenant: "acme"}), 25)
-		consoletest.Must(t, err)
+		basetest.Must(t, err)
 		wantTexts(t, problem, "in a sample of 25 items", "and more")
-		consoletest.WantEqual(t, "names shown", strings.Count(problem, "shop"), maxNamesShown)
+		basetest.WantEqual(t, "names shown", strings.Count(problem, "shop"), maxNamesShown)
 	})
 }

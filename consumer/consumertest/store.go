@@ -5,7 +5,7 @@ import (
 	"errors"
 	"net/http/httptrace"
 
-	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/store"
 )
 

@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
 )
 

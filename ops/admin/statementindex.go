@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 

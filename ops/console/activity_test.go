@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/ops/audit"
@@ -21,7 +22,7 @@ func completed(t *testing.T, w *testEnv, tenant string, n int, apart time.Durati
 	t.Helper()
 	for i := range n {
 		key := dedupe.Key{Tenant: tenant, Operation: "refund", ID: fmt.Sprint(tenant, "-", i)}
-		consoletest.Must(t, w.Trail.Append(t.Context(), []audit.Entry{{
+		basetest.Must(t, w.Trail.Append(t.Context(), []audit.Entry{{
 			Time: time.Now().Add(time.Duration(i+1-n) * apart), Event: "complete", From: "in_progress", To: "completed",
 			Tenant: tenant, Operation: "refund", KeyHash: key.Hash(), Key: key.ID, Duration: 1500 * time.Millisecond,
 		}}))
@@ -36,7 +37,7 @@ func TestAHealthyDayShowsTheActivity(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
 		completed(t, w, "acme", 100, time.Hour/2) // 48 of them fall into the last day.
 		w.OpenPage("").WantAbsent("acme-99")
-		consoletest.WantEqual(t, "reads during an incident", w.Trail.Reads.Load(), 0)
+		basetest.WantEqual(t, "reads during an incident", w.Trail.Reads.Load(), 0)
 		pass(time.Second)
 		w.OpenPage(operation("order-17")).Click(consoletest.CompleteAllLabel).Submit("Resolve", "reason=paid")
 		p := w.OpenPage("").WantHTML("Nothing needs you", counts("Completed", "49"), counts("Unknown", "1"),
@@ -51,8 +52,8 @@ func TestTabsShareOneReadOfTheActivity(t *testing.T) {
 		for _, ref := range []string{"activity", "activity?state=failed", "activity?q=order"} {
 			w.OpenPage(ref)
 		}
-		consoletest.WantEqual(t, "reads", w.Trail.Reads.Load(), 1)
-		consoletest.WantEqual(t, "records read", w.Store.Loads.Load(), 0)
+		basetest.WantEqual(t, "reads", w.Trail.Reads.Load(), 1)
+		basetest.WantEqual(t, "records read", w.Store.Loads.Load(), 0)
 		pass(11 * time.Second)
 		w.Trail.Down = true
 		w.OpenPage("activity").WantHTML("could not be read: the server is down").WantAbsent("no outcomes")
@@ -77,7 +78,7 @@ func TestActivityStaysInTheScope(t *testing.T) {
 		hash := dedupe.Key{Tenant: "other", Operation: "refund", ID: "other-1"}.Hash()
 		for _, tenant := range []string{"other", "acme", ""} {
 			p := w.OpenPage("history?operation=refund&tenant=" + tenant + "&hash=" + hash).WantAbsent("other-1")
-			consoletest.WantEqual(t, "as "+tenant, p.Status, http.StatusNotFound)
+			basetest.WantEqual(t, "as "+tenant, p.Status, http.StatusNotFound)
 		}
 		pass(time.Minute)
 		completed(t, w, "other", 2001, time.Millisecond)
@@ -166,7 +167,7 @@ func TestCaughtDeclineDoesNotLookLikeASuccess(t *testing.T) {
 		key := consoletest.RefundKey("order-99")
 		_, err := dedupe.Do(t.Context(), w.Config.Client.Dedupe, key, []byte("{}"), dedupe.AtMostOnce(),
 			dedupetest.HandlerSucceedingDespiteDecline)
-		consoletest.Must(t, err)
+		basetest.Must(t, err)
 		w.OpenPage("operation?id="+url.QueryEscape(key.StoreID())).WantAbsent("took effect").
 			WantHTML(`class="badge bad">Declined<`, dedupetest.DeclineReason, "Its last step was declined")
 		w.OpenPage("activity?state=declined").WantHTML("Declined: 1", "order-99").WantAbsent("took effect")

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/ops/console"
@@ -70,9 +71,9 @@ func TestADedupeClientAloneGivesAReadOnlyConsoleForThisMachine(t *testing.T) {
 		proxied := w.OpenPage("").SendRequest("GET", "", nil, func(r *http.Request) {
 			r.Header.Set("X-Forwarded-For", "192.0.2.1")
 		})
-		consoletest.WantEqual(t, "through a local proxy", proxied.Status, http.StatusUnauthorized)
+		basetest.WantEqual(t, "through a local proxy", proxied.Status, http.StatusUnauthorized)
 		remote := w.OpenPage("").SendRequest("GET", "", nil, func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" })
-		consoletest.WantEqual(t, "another machine", remote.WantAbsent("order-17").Status, http.StatusUnauthorized)
+		basetest.WantEqual(t, "another machine", remote.WantAbsent("order-17").Status, http.StatusUnauthorized)
 	}, func(c *console.Config) { *c = console.Config{Client: &admin.Client{Dedupe: c.Client.Dedupe}} })
 }
 
@@ -83,7 +84,7 @@ func TestTextHasEnoughContrastInBothThemes(t *testing.T) {
 		brightness := func(name string, theme int) float64 {
 			rgb, err := hex.DecodeString(
 				regexp.MustCompile(`--` + name + `: light-dark\(#(\w+), #(\w+)`).FindStringSubmatch(css)[1+theme])
-			consoletest.Must(t, err)
+			basetest.Must(t, err)
 			linear := func(c byte) float64 { return math.Pow((float64(c)/255+0.055)/1.055, 2.4) }
 			return 0.2126*linear(rgb[0]) + 0.7152*linear(rgb[1]) + 0.0722*linear(rgb[2]) + 0.05
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/console"
 	"github.com/claimonce/claimonce/store"
@@ -20,15 +21,15 @@ func TestFiftyTabsShareOnePoll(t *testing.T) {
 		for range 6 {
 			var tabs sync.WaitGroup
 			for range 50 {
-				tabs.Go(func() { consoletest.WantEqual(t, "status", w.OpenPage("").Status, http.StatusOK) })
+				tabs.Go(func() { basetest.WantEqual(t, "status", w.OpenPage("").Status, http.StatusOK) })
 			}
 			tabs.Wait()
 			pass(5 * time.Second)
 		}
 		pass(time.Hour)
-		consoletest.WantEqual(t, "looks in 30 s and an unwatched hour", w.Store.AttentionLists.Load(), 3)
-		consoletest.WantEqual(t, "looks at the relay's list", w.Store.RelayLists.Load(), 3)
-		consoletest.WantEqual(t, "loads", w.Store.Loads.Load(), 1)
+		basetest.WantEqual(t, "looks in 30 s and an unwatched hour", w.Store.AttentionLists.Load(), 3)
+		basetest.WantEqual(t, "looks at the relay's list", w.Store.RelayLists.Load(), 3)
+		basetest.WantEqual(t, "loads", w.Store.Loads.Load(), 1)
 		wantUntouched(t, w)
 	})
 }
@@ -46,7 +47,7 @@ func TestTenThousandOperationsCostAHundredLoads(t *testing.T) {
 		addTenThousand(w)
 		w.Store.Loads.Store(0)
 		w.OpenPage("").WantHTML("10,000 operations are waiting", "9,900 more")
-		consoletest.WantEqual(t, "loads", w.Store.Loads.Load(), 100)
+		basetest.WantEqual(t, "loads", w.Store.Loads.Load(), 100)
 	})
 }
 
@@ -167,7 +168,7 @@ func TestAnUnknownOutcomeComesBeforeAnyNumberOfOlderRecords(t *testing.T) {
 		w.Store.Loads.Store(0)
 		w.OpenPage("").WantHTML("301 operations are waiting", "<h2>Unknown", "order-17",
 			"Exhausted")
-		consoletest.WantEqual(t, "loads", w.Store.Loads.Load(), 100)
+		basetest.WantEqual(t, "loads", w.Store.Loads.Load(), 100)
 		wantUntouched(t, w)
 	})
 }
@@ -215,7 +216,7 @@ func TestUnsentMessagesAppearOnceTheRelayIsLate(t *testing.T) {
 			pass(10 * time.Second)
 			w.OpenPage("").WantHTML("1 operation needs you", "Enqueued, messages not sent", "a relay runs", "order-17")
 		}
-		consoletest.WantEqual(t, "loads", w.Store.Loads.Load(), 1)
+		basetest.WantEqual(t, "loads", w.Store.Loads.Load(), 1)
 		wantUntouched(t, w)
 		w.OpenPage(
 			operation("order-17"),

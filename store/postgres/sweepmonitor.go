@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/rules"
 )
 
 // PostgreSQL has no TTL, so the user must run a sweeper that deletes expired records. If they forget, nothing fails and

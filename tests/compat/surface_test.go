@@ -25,7 +25,7 @@ func TestPublicDeclarationsNameNothingHidden(t *testing.T) {
 func TestHiddenNamesAreFound(t *testing.T) {
 	t.Parallel()
 	const head = `package p
-		import ("x/internal/idempotency/engine"; inner "x/y/internal"; "x/store")
+		import ("x/internal/engine"; inner "x/y/internal"; "x/store")
 		type secret struct{}
 		func (secret) Method(engine.A) {}
 		`

@@ -146,7 +146,7 @@ func TestGuaranteesNameWhatExists(t *testing.T) {
 			}
 			named++
 		case regexp.MustCompile(`^[a-z]+(_[a-z]+)+$`).MatchString(name):
-			if _, err := os.Stat("../../internal/idempotency/rules/testdata/stories/" + name + ".txt"); err != nil {
+			if _, err := os.Stat("../../internal/rules/testdata/stories/" + name + ".txt"); err != nil {
 				t.Errorf("there is no story %s", name)
 			}
 			named++

@@ -30,7 +30,7 @@ import (
 )
 
 // This file runs the job of docs/producer.md, and its wrong versions from docs/mistakes.md.
-// tests/producertest tries the right way with real kills, on PostgreSQL too.
+// tests/e2e/producertest tries the right way with real kills, on PostgreSQL too.
 
 // A payoutTable stands for the job's pool. Its primary key is the payout's id.
 type payoutTable map[any]bool

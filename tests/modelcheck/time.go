@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/idempotency/rules"
+	"github.com/claimonce/claimonce/internal/rules"
 )
 
 // This file models time for the model checker. The clock stands still, and the record's times move back instead. So

@@ -2,8 +2,7 @@
 # shellcheck shell=bash
 
 ecosystem_clients() {
-  go_test_module 'the middleware and the console under chi, echo and gin' tests/routers ./...
-  go_test_module 'retrying clients pay once, and Kafka loops commit only finished records' tests/clients ./...
+  go_test_module 'third-party routers, retrying clients and Kafka clients' tests/clients ./...
   with_server stripe stripe_tests
   producer_tests
 }
@@ -16,7 +15,7 @@ producer_tests() {
   check 'build the local server' go build -o "$RUN_DIR/setup" ./localstack/setup || return
   CLAIMONCE_PYTHON=$(venv_path producers)/bin/python CLAIMONCE_NODE_MODULES=$(npm_path producers)/node_modules \
     CLAIMONCE_COMMAND=$RUN_DIR/claimonce CLAIMONCE_SETUP=$RUN_DIR/setup \
-    go_test_integration 'producers in Python and Node' ./tests/languages
+    go_test_integration 'producers in Python and Node' ./tests/compat/languages
 }
 
 stripe_tests() { # URL

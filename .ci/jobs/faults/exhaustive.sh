@@ -5,7 +5,7 @@
 faults_exhaustive() {
   local -x CLAIMONCE_SUMMARY_TABLE=$RUN_DIR/summary.table
   go_test 'interleavings, chaos runs, malformed input and outages' -tags long -timeout 60m \
-    ./tests/modelcheck/... ./tests/{simulation,malformed,flow,doctest} ./consumer/internal/worker
+    ./tests/modelcheck/... ./tests/{simulation,e2e/malformed,flow,doctest} ./consumer/internal/worker
   with_server ministack histories
   check 'fuzzing' bash .ci/fuzz.sh 2s
   printf '\n'

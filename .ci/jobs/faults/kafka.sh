@@ -2,6 +2,6 @@
 # shellcheck shell=bash
 
 faults_kafka() {
-  check 'tests/kafkachaos has integration tests' integration_packages tests/kafkachaos
-  kafka_tests 3 ./adapters/kafka ./tests/kafkachaos
+  check 'tests/chaos/kafkachaos has integration tests' integration_packages tests/chaos/kafkachaos
+  kafka_tests 3 ./adapters/kafka ./tests/chaos/kafkachaos
 }

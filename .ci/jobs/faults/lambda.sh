@@ -11,5 +11,5 @@ faults_lambda() {
 # The tests wait most of the time, so they all run at once.
 lambda_tests() { # URL
   CLAIMONCE_LAMBDA_ENDPOINT=$1 go_test 'duplicates, declines, crashes and timeouts' \
-    -parallel 8 -tags integration ./tests/lambda
+    -parallel 8 -tags integration ./tests/chaos/lambda
 }

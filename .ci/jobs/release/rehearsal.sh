@@ -122,7 +122,7 @@ still_developable() {
   in_each_module go list "$TRIAL/fresh"
   rm -r fresh
   local folder
-  for folder in examples/stripe tests/clients tests/routers; do
+  for folder in examples/stripe tests/clients; do
     GOWORK=off go -C "$folder" list -deps ./... >/dev/null
   done
 }

@@ -3,10 +3,10 @@
 
 test_race() {
   local package
-  for package in dedupe dedupe/{reconcile,keys} consumer consumer/internal/worker internal/idempotency/{rules,engine} \
+  for package in dedupe dedupe/{reconcile,keys} consumer consumer/internal/worker internal/{rules,engine} \
     store store/{memstore,dynamo,s3blob} \
     adapters/{memqueue,sqs,kafka} ops/{audit,audit/dynamoaudit,telemetry} localstack/awstest \
-    tests/{e2e,verifyaws,killtest,costs,modelcheck,modelcheck/rollingdeploy,simulation,chaos} \
+    tests/{e2e,verifyaws,chaos/killtest,flow/costs,modelcheck,modelcheck/rollingdeploy,simulation,chaos} \
     examples/{worker,production,quickstart,payout,sqsloop,kafkaloop,checkout/shop}; do
     check "$package has tests" has_tests "$package"
   done

@@ -69,7 +69,7 @@ func TestNoLogLineNamesAKeyByHand(t *testing.T) {
 		return err
 	}
 	for _, dir := range []string{
-		"adapters", "consumer", "dedupe", "internal/idempotency/engine", "consumer/internal/worker", "ops/telemetry",
+		"adapters", "consumer", "dedupe", "internal/engine", "consumer/internal/worker", "ops/telemetry",
 		"queue", "store",
 	} {
 		if err := fs.WalkDir(root, dir, check); err != nil {

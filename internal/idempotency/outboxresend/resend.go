@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/store"
 )
 

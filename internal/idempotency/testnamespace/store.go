@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/claimonce/claimonce/internal/idempotency/engine"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/store"
 )
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/ops/audit"
@@ -58,11 +59,11 @@ func New(t testing.TB, changes ...func(*console.Config)) *Harness {
 					e.Labels = o.Labels
 					e.Failure = o.Failure
 				}
-				Must(t, h.Trail.Memory.Append(ctx, []audit.Entry{e}))
+				basetest.Must(t, h.Trail.Memory.Append(ctx, []audit.Entry{e}))
 			}
 		},
 	})
-	Must(t, err)
+	basetest.Must(t, err)
 	h.Queue = newQueue(h.Store)
 	h.Config = console.Config{Authenticate: authenticate, Logger: slog.New(slog.DiscardHandler), Client: &admin.Client{
 		Dedupe: client, AuditSink: h.Trail, AuditReader: h.Trail, Queues: map[string]admin.Queue{"refund": h.Queue},
@@ -71,8 +72,8 @@ func New(t testing.TB, changes ...func(*console.Config)) *Harness {
 		change(&h.Config)
 	}
 	h.Console, err = console.New(h.Config)
-	Must(t, err)
-	t.Cleanup(func() { Must(t, h.Console.Close(context.WithoutCancel(t.Context()))) })
+	basetest.Must(t, err)
+	t.Cleanup(func() { basetest.Must(t, h.Console.Close(context.WithoutCancel(t.Context()))) })
 	return h
 }
 
@@ -84,22 +85,6 @@ func authenticate(r *http.Request) (console.User, error) {
 		return console.User{Name: "mallory", Permissions: AllPermissions}, errors.New("not signed in")
 	}
 	return p, nil
-}
-
-// Must ends the test on an error.
-func Must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// WantEqual reports a difference.
-func WantEqual[T comparable](t testing.TB, what string, got, want T) {
-	t.Helper()
-	if got != want {
-		t.Errorf("%s: got %v, want %v", what, got, want)
-	}
 }
 
 // RefundKey returns a refund's key.
@@ -126,7 +111,7 @@ func (h *Harness) AddUnknownRefunds(ids ...string) {
 // LoadRecord reads a refund's record, uncounted.
 func (h *Harness) LoadRecord(id string) store.Record {
 	rec, err := h.Store.Store.Load(h.t.Context(), RefundKey(id))
-	Must(h.t, err)
+	basetest.Must(h.t, err)
 	return rec
 }
 
@@ -137,14 +122,14 @@ func (h *Harness) EditRecord(id string, change func(*store.Record)) {
 	change(&rec)
 	h.Store.Delete(rec.Key)
 	_, err := h.Store.Store.CompareAndSwap(h.t.Context(), rec.Key, store.AbsentAt(rec.CreatedAt), rec)
-	Must(h.t, err)
+	basetest.Must(h.t, err)
 }
 
 // WantState checks the state of refunds.
 func (h *Harness) WantState(want store.State, ids ...string) {
 	h.t.Helper()
 	for _, id := range ids {
-		WantEqual(h.t, "state of "+id, h.LoadRecord(id).State, want)
+		basetest.WantEqual(h.t, "state of "+id, h.LoadRecord(id).State, want)
 	}
 }
 

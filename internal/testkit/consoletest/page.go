@@ -12,6 +12,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/ops/console"
 	"github.com/claimonce/claimonce/store"
 )
@@ -56,7 +57,7 @@ func (p BrowserPage) Get(ref string) BrowserPage { return p.SendRequest(http.Met
 // SendRequest sends a request, and follows redirects.
 func (p BrowserPage) SendRequest(method, ref string, form url.Values, changes ...func(*http.Request)) BrowserPage {
 	target, err := p.URL.Parse(ref)
-	Must(p.t, err)
+	basetest.Must(p.t, err)
 	ctx := context.WithValue(p.t.Context(), userContextKey{}, p.user)
 	r := httptest.NewRequestWithContext(ctx, method, target.RequestURI(), strings.NewReader(form.Encode()))
 	r.Host = target.Host
@@ -137,7 +138,7 @@ func (p BrowserPage) Submit(text string, fields ...string) BrowserPage {
 // WantText is [BrowserPage.WantHTML] for the text without its markup. It also checks that the status is 200.
 func (p BrowserPage) WantText(texts ...string) {
 	p.t.Helper()
-	WantEqual(p.t, "status of "+p.URL.String(), p.Status, http.StatusOK)
+	basetest.WantEqual(p.t, "status of "+p.URL.String(), p.Status, http.StatusOK)
 	p.Body = markup.ReplaceAllString(p.Body, " ")
 	p.WantHTML(texts...)
 }
@@ -194,19 +195,19 @@ func RunSmokeTest(t *testing.T, prefix string, mount func(http.Handler) http.Han
 		see(p.Click("order-17"), "Completed")
 		see(p.Click("Overview"), "Nothing needs you")
 		w.WantState(store.StateCompleted, "order-17")
-		WantEqual(t, "redriven", strings.Join(w.Queue.Sent, " "), "order-18")
+		basetest.WantEqual(t, "redriven", strings.Join(w.Queue.Sent, " "), "order-18")
 	})
 }
 
 func checkPageLinks(p BrowserPage, prefix string) {
 	for _, match := range references.FindAllStringSubmatch(p.Body, -1) {
 		target, err := p.URL.Parse(match[1])
-		Must(p.t, err)
+		basetest.Must(p.t, err)
 		if !strings.HasPrefix(target.String(), "http://localhost"+prefix+"/") {
 			p.t.Errorf("%s refers to %s, want only URLs under %s/", p.URL, target, prefix)
 		}
 		if strings.Contains(target.Path, "/assets/") {
-			WantEqual(p.t, target.Path, p.Get(match[1]).Status, http.StatusOK)
+			basetest.WantEqual(p.t, target.Path, p.Get(match[1]).Status, http.StatusOK)
 		}
 	}
 }

@@ -1,0 +1,209 @@
+package engine_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A callback that ends its goroutine, as FailNow does, must not silently stop the lease renewals.
+func TestObserveThatEndsItsGoroutine(t *testing.T) {
+	t.Parallel()
+	said := &collector{}
+	var cfg dedupe.Config
+	cfg.Logger = slog.New(slog.NewTextHandler(said, nil))
+	cfg.Observe = func(context.Context, dedupe.Transition) { runtime.Goexit() }
+	bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
+		reported := make(chan engine.RunResult, 1)
+		op := claim(t, client, bodyA).Operation
+		go func() { reported <- dedupetest.RunHandler(t.Context(), op, lasting(5*time.Minute)) }()
+		for range 4 {
+			time.Sleep(time.Minute)
+			if rec := ln.Get(key); !rec.Lease.LockedUntil.After(time.Now()) {
+				t.Fatalf("the lease lapsed at %v", rec.Lease.LockedUntil)
+			}
+		}
+		if s := <-reported; s.State != store.StateCompleted {
+			t.Errorf("got %v, %v, want completed", s.State, s.Err)
+		}
+	})
+	if text := said.String(); !strings.Contains(text, "it ended its goroutine") {
+		t.Errorf("logged %q, want what happened", text)
+	}
+}
+
+// Observations come before the call returns, with the caller's context.
+func TestObserveIsWaitedFor(t *testing.T) {
+	t.Parallel()
+	type name struct{}
+	var seen atomic.Int32
+	var cfg dedupe.Config
+	cfg.Observe = func(ctx context.Context, _ dedupe.Transition) {
+		time.Sleep(time.Second)
+		if ctx.Value(name{}) == "caller" {
+			seen.Add(1)
+		}
+	}
+	bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
+		_, err := dedupetest.EngineOf(client).Claim(context.WithValue(t.Context(), name{}, "caller"),
+			request(t, client, key, bodyA))
+		if err != nil || seen.Load() != 1 {
+			t.Errorf("got %v and %d observations by the time the claim returned, want 1", err, seen.Load())
+		}
+	})
+}
+
+// The engine cancels a renewal that is under way when the handler returns. A renewal that times out is a real error.
+func TestRenewalThatTheEngineCancelsIsNoStoreError(t *testing.T) {
+	t.Parallel()
+	const renewEvery = 20 * time.Second
+	for runs, want := range map[time.Duration]int32{renewEvery + time.Second: 0, 2*renewEvery + time.Second: 1} {
+		var failures atomic.Int32
+		var cfg dedupe.Config
+		cfg.Observe = func(_ context.Context, o dedupe.Transition) {
+			if o.Err != nil {
+				failures.Add(1)
+			}
+		}
+		bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
+			op := claim(t, client, bodyA).Operation
+			ln.FailNext(dedupetest.Hangs)
+			if s := dedupetest.RunHandler(t.Context(), op, lasting(runs)); s.State != store.StateCompleted {
+				t.Errorf("got %v, %v, want completed", s.State, s.Err)
+			}
+		})
+		if got := failures.Load(); got != want {
+			t.Errorf("a handler of %v: got %d store errors, want %d", runs, got, want)
+		}
+	}
+}
+
+// failing store: what only an operator can fix.
+type misconfigured struct {
+	*faultyStore
+
+	broken atomic.Bool
+	calls  atomic.Int32
+}
+
+func (m *misconfigured) CompareAndSwap(
+	ctx context.Context, key dedupe.Key, expect store.Precondition, next store.Record,
+) (store.Record, error) {
+	if m.broken.Load() {
+		m.calls.Add(1)
+		return store.Record{}, fmt.Errorf("no table: %w", dedupe.ErrMisconfigured)
+	}
+	return m.faultyStore.CompareAndSwap(ctx, key, expect, next)
+}
+
+// A configuration error needs attention, so a claim is not retried.
+// An outcome is retried slowly until the configuration is fixed.
+func TestDDB13_MisconfigurationIsNotRepeatedAtOnce(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, _ *dedupe.Client) {
+		m := &misconfigured{faultyStore: ln}
+		client := newClient(t, m, byMode["rerun"], dedupe.Config{})
+		m.broken.Store(true)
+		_, err := dedupetest.EngineOf(client).Claim(t.Context(), request(t, client, key, bodyA))
+		if !errors.Is(err, dedupe.ErrMisconfigured) || m.calls.Load() != 2 {
+			t.Errorf("got %v after %d calls, want one, and one that gives the claim up", err, m.calls.Load())
+		}
+		m.broken.Store(false)
+		op := claim(t, client, bodyA).Operation
+		m.broken.Store(true)
+		m.calls.Store(0)
+		reported := make(chan engine.RunResult, 1)
+		go func() { reported <- dedupetest.RunHandler(t.Context(), op, returning(nil)) }()
+		time.Sleep(time.Minute)
+		if n := m.calls.Load(); n < 10 || n > 60 {
+			t.Errorf("%d calls in a minute, want it tried again, with pauses", n)
+		}
+		m.broken.Store(false)
+		if s := <-reported; s.State != store.StateCompleted {
+			t.Errorf("got %v, %v, want completed once it is fixed", s.State, s.Err)
+		}
+	})
+}
+
+type tracing struct{}
+
+// A duplicate is told which run it repeats; the trace never decides anything.
+func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
+	t.Parallel()
+	var seen []dedupe.Transition
+	var cfg dedupe.Config
+	cfg.Trace = func(ctx context.Context) string {
+		name, _ := ctx.Value(tracing{}).(string)
+		if name == "panic" {
+			panic("boom")
+		}
+		return name
+	}
+	cfg.Observe = func(_ context.Context, o dedupe.Transition) { seen = append(seen, o) }
+	bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
+		under := func(name string) context.Context { return context.WithValue(t.Context(), tracing{}, name) }
+		a, err := dedupetest.EngineOf(client).Claim(under("first"), request(t, client, key, bodyA))
+		if err != nil {
+			t.Fatal(err)
+		}
+		dedupetest.RunHandler(t.Context(), a.Operation, returning(nil))
+		for _, name := range []string{"second", "panic", strings.Repeat("long", 40)} {
+			a, err = dedupetest.EngineOf(client).Claim(under(name), request(t, client, key, bodyA))
+			if err != nil || a.Outcome != outcome.Skipped {
+				t.Fatalf("trace %.10s: got %v, %v, want a replay", name, a.Outcome, err)
+			}
+			if last := seen[len(seen)-1]; last.Outcome != outcome.Skipped || last.Trace != "first" {
+				t.Errorf("trace %.10s: observed %v with the trace %q, want the first run's",
+					name, last.Outcome, last.Trace)
+			}
+		}
+		other := key
+		other.ID = "other"
+		if _, err := dedupetest.EngineOf(client).Claim(under(strings.Repeat("long", 40)),
+			request(t, client, other, bodyA)); err != nil {
+			t.Fatal(err)
+		}
+		if got := ln.Get(other).Lease.Trace; got != "" {
+			t.Errorf("a trace of %d bytes was stored", len(got))
+		}
+	})
+}
+
+// slow takes a second for each write.
+type slow struct{ *faultyStore }
+
+func (s slow) CompareAndSwap(
+	ctx context.Context, key dedupe.Key, expect store.Precondition, next store.Record,
+) (store.Record, error) {
+	time.Sleep(time.Second)
+	return s.faultyStore.CompareAndSwap(ctx, key, expect, next)
+}
+
+func TestTransitionSaysHowLongTheStoreTook(t *testing.T) {
+	t.Parallel()
+	var seen []dedupe.Transition
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, _ *dedupe.Client) {
+		var cfg dedupe.Config
+		cfg.Observe = func(_ context.Context, o dedupe.Transition) { seen = append(seen, o) }
+		client := newClient(t, slow{ln}, dedupe.AtLeastOnce(), cfg)
+		claim(t, client, bodyA)
+		claim(t, client, bodyA)
+		for i, want := range []outcome.Outcome{outcome.Claimed, outcome.InProgress} {
+			if o := seen[i]; o.Outcome != want || o.StoreTime != time.Second {
+				t.Errorf("got %v after %v, want %v after 1s", o.Outcome, o.StoreTime, want)
+			}
+		}
+	})
+}

@@ -1,0 +1,72 @@
+package engine_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// The write that marks messages as sent is retried after a lost response. Of two concurrent writes, one applies.
+func TestMarkSentIsWrittenOnce(t *testing.T) {
+	t.Parallel()
+	for name, f := range map[string]fault{
+		"lost": loseResponse, "never arrives": loseRequest, "repeated by the client": dedupetest.RepeatedBySDK,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			office := &fakeSender{}
+			bubble(t, dedupe.AtLeastOnce(), office.DedupeConfig(),
+				func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
+					rec := completing(t, client, dedupe.Result{}, sendingTo(t, "mails"))
+					ln.FailNext(f)
+					if _, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, false); err != nil ||
+						ln.Get(key).HasUnsentMessages() {
+						t.Fatalf("%v, unsent %v", err, ln.Get(key).HasUnsentMessages())
+					}
+					at := ln.Get(key).Outbox.SentAt
+					time.Sleep(time.Minute)
+					// Another caller, with the record as it was before.
+					if _, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, true); err != nil ||
+						!ln.Get(key).Outbox.SentAt.Equal(at) {
+						t.Errorf("%v, recorded again at %v", err, ln.Get(key).Outbox.SentAt)
+					}
+				})
+		})
+	}
+}
+
+// A result that does not fit is left out; its messages are effects, and stay.
+func TestMessagesOutliveALargeResult(t *testing.T) {
+	t.Parallel()
+	office := &fakeSender{}
+	ln := &faultyStore{MapStore: newMapStore()}
+	client := newClient(t, bounded{ln}, dedupe.AtLeastOnce(), office.DedupeConfig())
+	rec := completing(t, client, dedupe.Result{Status: 201, Body: []byte(incompressible(3000))}, sendingTo(t, "mails"))
+	if rec.Result.Omitted != store.OmittedTooLarge || !rec.HasUnsentMessages() {
+		t.Fatalf("got %+v, %d to send", rec.Result, rec.Outbox.Count)
+	}
+	if _, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, false); err != nil || len(office.Sent) != 1 {
+		t.Errorf("%v, sent %d", err, len(office.Sent))
+	}
+}
+
+// A reconciler that has looked at a record need not read it again.
+func TestBeginReconcileOfASeenRecord(t *testing.T) {
+	t.Parallel()
+	mapStore := newMapStore()
+	client := newClient(t, mapStore, byMode["no_rerun"], dedupe.Config{})
+	inHandler(t, client, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
+	seen := loadRecord(t.Context(), client, key)
+	mapStore.TakeCallCounts()
+	_, err := engine.BeginReconcile(t.Context(), dedupetest.EngineOf(client), key,
+		engine.ReconcileOptions{Record: &seen})
+	if loads, swaps := mapStore.TakeCallCounts(); err != nil || loads != 0 || swaps != 1 {
+		t.Errorf("%v after %d reads and %d writes, want one write", err, loads, swaps)
+	}
+}

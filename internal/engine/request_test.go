@@ -1,0 +1,148 @@
+package engine_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestKEY06_TenantsDoNotMeet(t *testing.T) {
+	t.Parallel()
+	mapStore := newMapStore()
+	client := newClient(t, mapStore, dedupetest.RecoveryWithoutLookups(), dedupe.Config{})
+	other := key
+	other.Tenant = "globex"
+	finish(t, client, key, bodyA)
+	for _, body := range []string{bodyA, bodyB} {
+		a := claimKey(t, client, other, body)
+		wantOutcome(t, a, outcome.Claimed)
+		if a.Record.Result != nil {
+			t.Errorf("one tenant sees another's result: %+v", a.Record)
+		}
+		dedupetest.RunHandler(t.Context(), a.Operation, returning(errors.New("again")))
+		mapStore.Put(store.Record{Key: other})
+	}
+}
+
+func TestKEY08_OneEventForSeveralOperations(t *testing.T) {
+	t.Parallel()
+	client := newClient(t, newMapStore(), dedupetest.RecoveryWithoutLookups(), dedupe.Config{})
+	charge, mail := key, key
+	charge.Operation, mail.Operation = "charge", "mail"
+	a := claimKey(t, client, mail, bodyA)
+	dedupetest.RunHandler(t.Context(), a.Operation, returning(dedupe.Permanent(errors.New("no such address"))))
+	finish(t, client, charge, bodyA)
+	wantOutcome(t, claimKey(t, client, charge, bodyA), outcome.Skipped)
+	wantOutcome(t, claimKey(t, client, mail, bodyA), outcome.Failed)
+}
+
+// Another delivery of one intent carries the same key; what else differs about the message does not count.
+func TestKEY14_RepublishedIntentIsADuplicate(t *testing.T) {
+	t.Parallel()
+	client := newClient(t, newMapStore(), dedupetest.RecoveryWithoutLookups(), dedupe.Config{})
+	finish(t, client, key, bodyA)
+	wantOutcome(t, claim(t, client, ` { "amount" : 1e2 } `), outcome.Skipped)
+	keyless := key
+	keyless.ID = ""
+	if _, err := dedupetest.EngineOf(client).Claim(t.Context(), request(t, client, keyless, bodyA)); !errors.Is(err,
+		dedupe.ErrMissingKey) {
+		t.Errorf("without a key: got %v, want %v", err, dedupe.ErrMissingKey)
+	}
+}
+
+func TestFPR16_VolatileFieldsDoNotCount(t *testing.T) {
+	t.Parallel()
+	first := `{"amount":1,"sent_at":"10:00","items":[{"id":1,"updated":1}]}`
+	again := `{"amount":1,"sent_at":"10:05","items":[{"id":1,"updated":2}]}`
+	changed := `{"amount":2,"sent_at":"10:00","items":[{"id":1,"updated":1}]}`
+	strict := newClient(t, newMapStore(), dedupe.AtLeastOnce(), dedupe.Config{})
+	finish(t, strict, key, first)
+	wantOutcome(t, claim(t, strict, again), outcome.KeyReuse)
+
+	client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), dedupe.Config{
+		Fingerprint: fingerprint.Config{Volatile: []string{"/sent_at", "/items/*/updated", "/nothing"}},
+	})
+	finish(t, client, key, first)
+	wantOutcome(t, claim(t, client, again), outcome.Skipped)
+	wantOutcome(t, claim(t, client, changed), outcome.KeyReuse)
+}
+
+func TestFPR17_OnlyThePayloadCounts(t *testing.T) {
+	t.Parallel()
+	client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), dedupe.Config{
+		Fingerprint: fingerprint.Config{Select: "/payload"},
+	})
+	finish(t, client, key, `{"id":1,"payload":{"amount":1}}`)
+	wantOutcome(t, claim(t, client, `{"id":2,"payload":{"amount":1}}`), outcome.Skipped)
+	wantOutcome(t, claim(t, client, `{"id":2,"payload":{"amount":2}}`), outcome.KeyReuse)
+	if _, err := dedupetest.EngineOf(client).NewClaimRequest(key, []byte(`{"id":3}`)); !errors.Is(err,
+		fingerprint.ErrMalformed) {
+		t.Errorf("a body without the payload: got %v, want %v", err, fingerprint.ErrMalformed)
+	}
+}
+
+// A corrected request under the same key is rejected loudly, and there is a way forward, once.
+func TestFPR19_CorrectedRequestHasAWayIn(t *testing.T) {
+	t.Parallel()
+	client := newClient(t, newMapStore(), dedupetest.RecoveryWithoutLookups(), dedupe.Config{})
+	inHandler(t, client, func(context.Context, *dedupe.Operation) error {
+		return dedupe.NotCommitted(errors.New("the amount is too high"))
+	})
+	wantOutcome(t, claim(t, client, bodyB), outcome.KeyReuse)
+	dedupetest.TerminateAsOperator(t, client, key)
+	wantOutcome(t, claim(t, client, bodyA), outcome.Terminated)
+	wantOutcome(t, claim(t, client, bodyB), outcome.KeyReuse)
+	fresh := key
+	fresh.ID = "refund-4711-corrected"
+	finish(t, client, fresh, bodyB)
+	wantOutcome(t, claimKey(t, client, fresh, bodyB), outcome.Skipped)
+}
+
+// A change of the rules makes no false key reuse, and the stored digest stays: downstream keys contain it.
+func TestOlderSchemesAreStillRecognized(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		mapStore := newMapStore()
+		older := fingerprint.Config{Version: "1"}
+		newer := fingerprint.Config{Version: "2", Volatile: []string{"/sent_at"}, Previous: []fingerprint.Config{older}}
+		before := newClient(t, mapStore, dedupe.AtLeastOnce(), dedupe.Config{Fingerprint: older})
+		after := newClient(t, mapStore, dedupe.AtLeastOnce(), dedupe.Config{Fingerprint: newer})
+		a := claim(t, before, bodyA)
+		stored := mapStore.Get(key).Fingerprint
+		first, err := completeStep(t.Context(), a.Operation, "charge")
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(66 * time.Second)
+		wantOutcome(t, claim(t, after, bodyB), outcome.KeyReuse)
+		b := claim(t, after, bodyA)
+		wantOutcome(t, b, outcome.Claimed)
+		again, err := completeStep(t.Context(), b.Operation, "charge")
+		if err != nil || again != first || mapStore.Get(key).Fingerprint != stored {
+			t.Errorf("the downstream key changed with the rules: %v %v, %v", first, again, err)
+		}
+
+		// The other way round, in a rolling deploy: the older worker cannot tell, and must not guess.
+		other := key
+		other.ID = "other"
+		finish(t, after, other, bodyA)
+		_, err = dedupetest.EngineOf(before).Claim(t.Context(), request(t, before, other, bodyA))
+		if !errors.Is(err, store.ErrNewerSchema) {
+			t.Errorf("got %v, want %v", err, store.ErrNewerSchema)
+		}
+		_, err = dedupetest.EngineOf(before).Claim(t.Context(),
+			engine.ClaimRequest{Key: other, Digest: request(t, before, other, bodyA).Digest})
+		if !errors.Is(err, store.ErrNewerSchema) {
+			t.Errorf("without the body: got %v, want %v", err, store.ErrNewerSchema)
+		}
+	})
+}

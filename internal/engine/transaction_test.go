@@ -1,0 +1,498 @@
+package engine_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"runtime"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// entry is an application's write. It adds one to an account, and is rejected if the account is closed.
+type entry struct{ account string }
+
+// accountDB stores records and application data together. The line's faults affect its transactions too.
+type accountDB struct {
+	*faultyStore
+
+	mu        sync.Mutex
+	accounts  map[string]int
+	closed    map[string]bool
+	commits   int
+	misconfig error // what every transaction is rejected with
+}
+
+func newAccountDB() *accountDB {
+	return &accountDB{
+		faultyStore: &faultyStore{MapStore: newMapStore()}, accounts: map[string]int{}, closed: map[string]bool{},
+	}
+}
+
+func (b *accountDB) SwapWith(
+	ctx context.Context, key dedupe.Key, expect store.Precondition, next store.Record, with []entry,
+) (store.Record, error) {
+	if err := ctx.Err(); err != nil {
+		return store.Record{}, err
+	}
+	f, slow := b.NextFault()
+	if slow > 0 {
+		time.Sleep(slow)
+	}
+	switch f {
+	case loseRequest:
+		return store.Record{}, errStore
+	case delayed:
+		b.Mu.Lock()
+		b.DelayedWrites = append(b.DelayedWrites, func() error {
+			_, err := b.commit(key, expect, next, with)
+			return err
+		})
+		b.Mu.Unlock()
+		return store.Record{}, errStore
+	}
+	current, err := b.commit(key, expect, next, with)
+	if f == loseResponse {
+		return store.Record{}, errStore
+	}
+	return current, err
+}
+
+func (b *accountDB) commit(
+	key dedupe.Key, expect store.Precondition, next store.Record, with []entry,
+) (store.Record, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.commits++
+	if b.misconfig != nil {
+		return store.Record{}, b.misconfig
+	}
+	if stored := b.Get(key); !expect.MetBy(stored) {
+		return stored, store.ErrConflict
+	}
+	for _, w := range with {
+		if b.closed[w.account] {
+			return store.Record{}, fmt.Errorf("account %s: %w", w.account, store.ErrRejected)
+		}
+	}
+	for _, w := range with {
+		b.accounts[w.account]++
+	}
+	b.Put(next)
+	return next, nil
+}
+
+func (b *accountDB) balance(account string) int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.accounts[account]
+}
+
+// booking is a transaction of the accountDB.
+type booking struct {
+	db      *accountDB
+	entries []entry
+}
+
+func (b booking) CompareAndSwap(
+	ctx context.Context, key dedupe.Key, expect store.Precondition, next store.Record,
+) (store.Record, error) {
+	return b.db.SwapWith(ctx, key, expect, next, b.entries)
+}
+
+func (booking) Discard(context.Context) {}
+
+// together is the function that a store's package offers to handlers.
+func together(op *dedupe.Operation, e entry) error {
+	return op.CompleteWith(func(store store.Store, sofar store.Transaction) (store.Transaction, error) {
+		b, ok := store.(*accountDB)
+		if !ok {
+			return nil, dedupe.ErrMisconfigured
+		}
+		earlier, _ := sofar.(booking)
+		return booking{b, append(earlier.entries, e)}, nil
+	})
+}
+
+var byTransaction = dedupe.Config{Transactional: true}
+
+// posting is a handler that books one entry with its completion.
+func posting(accounts ...string) dedupetest.Handler {
+	return func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+		for _, a := range accounts {
+			if err := together(op, entry{a}); err != nil {
+				return dedupe.Result{}, err
+			}
+		}
+		return dedupe.Result{Status: 201}, nil
+	}
+}
+
+func withAccountDB(t *testing.T, f func(t *testing.T, b *accountDB, client *dedupe.Client)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		b := newAccountDB()
+		f(t, b, newClient(t, b, dedupe.AtLeastOnce(), byTransaction))
+	})
+}
+
+// All writes of several calls are committed with the completion, once, whatever becomes of the first responses.
+func TestTxCommitsOnce(t *testing.T) {
+	t.Parallel()
+	for name, faults := range map[string][]fault{
+		"no fault":           nil,
+		"response lost":      {loseResponse},
+		"lost three times":   {loseResponse, loseResponse, loseResponse},
+		"never arrives":      {loseRequest},
+		"never, then lost":   {loseRequest, loseResponse},
+		"arrives much later": {delayed},
+		"all of it":          {delayed, loseRequest, loseResponse, loseRequest},
+		"for longer than the lease": {
+			loseRequest, loseRequest, loseRequest, loseRequest, loseRequest,
+			loseRequest, loseRequest, loseRequest, loseRequest,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
+				op := claim(t, client, bodyA).Operation
+				b.FailNext(faults...)
+				s := dedupetest.RunHandler(t.Context(), op, posting("cash", "fees"))
+				_ = b.ApplyDelayedWrites()
+				if s.Err != nil || s.State != store.StateCompleted || b.Get(key).State != store.StateCompleted {
+					t.Errorf("got %v, %v, want completed", s.State, s.Err)
+				}
+				if b.balance("cash") != 1 || b.balance("fees") != 1 {
+					t.Errorf("booked %d and %d times, want once each", b.balance("cash"), b.balance("fees"))
+				}
+				if again := claim(t, client, bodyA); again.Outcome != outcome.Skipped {
+					t.Errorf("a duplicate gets %v, want a replay", again.Outcome)
+				}
+			})
+		})
+	}
+}
+
+// After a lost response, another owner's record does not prove that nothing was committed. The run counts as lost, and
+// is neither given back nor repeated.
+func TestTxLostToAnotherIsNoRelease(t *testing.T) {
+	t.Parallel()
+	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
+		op := claim(t, client, bodyA).Operation
+		b.FailNext(loseResponse)
+		b.BeforeWrite = func(store.Record) {}
+		done := make(chan engine.RunResult)
+		go func() { done <- dedupetest.RunHandler(t.Context(), op, posting("cash")) }()
+		// Between the lost response and the next try, the record gets another owner, as from a corrected result.
+		for b.Get(key).State != store.StateCompleted {
+			time.Sleep(time.Millisecond)
+		}
+		corrected := b.Get(key)
+		corrected.Lease.Owner = "ann"
+		corrected.Revision = "corrected"
+		b.Put(corrected)
+		s := <-done
+		if s.Outcome != outcome.Lost || b.Get(key).Revision != corrected.Revision {
+			t.Errorf("got %v, record %v; want lost and the record as the operator left it", s.Outcome, b.Get(key).State)
+		}
+	})
+}
+
+// A worker that is taken over commits nothing: the transaction is exactly once, whatever the timing.
+func TestTxAfterATakeover(t *testing.T) {
+	t.Parallel()
+	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
+		late := claim(t, client, bodyA).Operation
+		time.Sleep(2 * time.Minute)
+		s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation, posting("cash"))
+		if s.State != store.StateCompleted || s.Record.MayHaveUnrecordedEffect() {
+			t.Fatalf("got %v, want completed", s.State)
+		}
+		first := dedupetest.RunHandler(t.Context(), late, posting("cash"))
+		if first.State == store.StateCompleted || b.balance("cash") != 1 {
+			t.Errorf("the late worker: %v, booked %d times", first.State, b.balance("cash"))
+		}
+	})
+}
+
+// Attempts of a transaction leave no unknown outcome, so that a later Permanent is the truth.
+func TestTxLeavesNothingInDoubt(t *testing.T) {
+	t.Parallel()
+	for _, transactional := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newAccountDB()
+			client := newClient(t, b, dedupe.AtLeastOnce(), dedupe.Config{Transactional: transactional})
+			claim(t, client, bodyA)
+			time.Sleep(2 * time.Minute)
+			s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation,
+				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+					return dedupe.Result{}, dedupe.Permanent(errors.New("declined"))
+				})
+			want := map[bool]store.State{true: store.StateFailed, false: store.StateRetryable}[transactional]
+			if s.State != want {
+				t.Errorf("transactional %v: got %v, want %v", transactional, s.State, want)
+			}
+		})
+	}
+}
+
+func TestTransactionalRejectsAStepBeforeItsEffect(t *testing.T) {
+	t.Parallel()
+	client := newClient(t, newAccountDB(), dedupe.AtLeastOnce(), byTransaction)
+	s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation,
+		func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+			_, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
+				t.Error("the step ran")
+				return "paid", nil
+			})
+			if !errors.Is(err, dedupe.ErrMisconfigured) {
+				t.Errorf("got %v, want %v", err, dedupe.ErrMisconfigured)
+			}
+			return dedupe.Result{}, together(op, entry{"cash"}) // Dropping the error must not complete it.
+		})
+	if s.State != store.StateRetryable {
+		t.Errorf("got %v, want retryable", s.State)
+	}
+}
+
+func TestTxNeedsAStoreThatCan(t *testing.T) {
+	t.Parallel()
+	try := func(client *dedupe.Client) (err error) {
+		dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation,
+			func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				err = together(op, entry{"cash"})
+				return dedupe.Result{}, err
+			})
+		return err
+	}
+	if err := try(newClient(t, newMapStore(), dedupe.AtLeastOnce(), byTransaction)); !errors.Is(err,
+		dedupe.ErrMisconfigured) {
+		t.Errorf("got %v, want that the store cannot", err)
+	}
+	eng := dedupetest.EngineOf(newClient(t, newAccountDB(), dedupe.AtLeastOnce(), byTransaction))
+	if _, err := eng.WithRecovery(engine.RecoveryPolicyOf(dedupe.AtMostOnce())); err == nil {
+		t.Error("Transactional under AtMostOnce is accepted")
+	}
+}
+
+// A rejected transaction writes nothing. The handler decides what follows, and the default is a retry.
+func TestTxRejected(t *testing.T) {
+	t.Parallel()
+	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
+		b.closed["fees"] = true
+		s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation, posting("cash", "fees"))
+		rec := b.Get(key)
+		if s.State != store.StateRetryable || s.Event != "release" ||
+			!errors.Is(s.HandlerErr, store.ErrRejected) || rec.MayHaveUnrecordedEffect() {
+			t.Fatalf("got %v by %s, %v, doubtful %v; want retryable and not in doubt",
+				s.State, s.Event, s.HandlerErr, rec.MayHaveUnrecordedEffect())
+		}
+		if b.balance("cash") != 0 || b.commits != 1 {
+			t.Fatalf("half of the transaction was written, or it was tried in vain: %d times", b.commits)
+		}
+		b.closed["fees"] = false
+		s = dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation, posting("cash", "fees"))
+		if s.State != store.StateCompleted || b.balance("cash") != 1 {
+			t.Errorf("got %v, booked %d times, want completed and once", s.State, b.balance("cash"))
+		}
+	})
+}
+
+func TestTxRejectedPermanently(t *testing.T) {
+	t.Parallel()
+	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
+		b.closed["cash"] = true
+		s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation,
+			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				op.OnRejected(func(err error) error {
+					return dedupe.Permanent(fmt.Errorf("the account is closed: %w", err))
+				})
+				return posting("cash")(ctx, op)
+			})
+		if s.State != store.StateFailed || s.Event != "fail" || b.Get(key).State != store.StateFailed {
+			t.Errorf("got %v by %s, want failed", s.State, s.Event)
+		}
+	})
+}
+
+// A callback that says nothing, or panics, does not make a rejected transaction pass for a done one.
+func TestTxRejectedIsNeverDone(t *testing.T) {
+	t.Parallel()
+	for name, f := range map[string]func(error) error{
+		"nil":    func(error) error { return nil },
+		"panics": func(error) error { panic("boom") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
+				b.closed["cash"] = true
+				s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation,
+					func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+						op.OnRejected(f)
+						return posting("cash")(ctx, op)
+					})
+				if s.State != store.StateRetryable || !errors.Is(s.HandlerErr, store.ErrRejected) {
+					t.Errorf("got %v, %v; want retryable", s.State, s.HandlerErr)
+				}
+			})
+		})
+	}
+}
+
+// The first try is delayed, and commits after the second was rejected. The release finds that completion, which stands.
+func TestTxLandsAfterARejection(t *testing.T) {
+	t.Parallel()
+	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
+		b.BeforeWrite = func(next store.Record) {
+			if next.State == store.StateRetryable {
+				b.mu.Lock()
+				b.closed["cash"] = false
+				b.mu.Unlock()
+				_ = b.ApplyDelayedWrites()
+			}
+		}
+		op := claim(t, client, bodyA).Operation
+		b.closed["cash"] = true
+		b.FailNext(delayed)
+		s := dedupetest.RunHandler(t.Context(), op, posting("cash"))
+		if s.State != store.StateCompleted || s.HandlerErr != nil || s.Event != "complete" {
+			t.Errorf("got %v by %s, %v; want completed", s.State, s.Event, s.HandlerErr)
+		}
+		if b.balance("cash") != 1 || b.Get(key).State != store.StateCompleted {
+			t.Errorf("booked %d times, record %v; want once and completed", b.balance("cash"), b.Get(key).State)
+		}
+	})
+}
+
+// A configuration error is retried for one lease, because a table may be created just after the workers start.
+func TestTxWaitsForTheConfiguration(t *testing.T) {
+	t.Parallel()
+	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
+		op := claim(t, client, bodyA).Operation
+		b.misconfig = dedupe.ErrMisconfigured
+		done := make(chan engine.RunResult)
+		go func() { done <- dedupetest.RunHandler(t.Context(), op, posting("cash")) }()
+		time.Sleep(50 * time.Second)
+		b.mu.Lock()
+		b.misconfig = nil
+		b.mu.Unlock()
+		if s := <-done; s.State != store.StateCompleted || b.balance("cash") != 1 {
+			t.Errorf("got %v, %v, booked %d times; want completed once the table is there",
+				s.State, s.Err, b.balance("cash"))
+		}
+	})
+}
+
+// A missing application table must not block handlers forever. After one lease the transaction counts as rejected,
+// provided that the record itself can be written.
+func TestTxWhoseConfigurationNeverComes(t *testing.T) {
+	t.Parallel()
+	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
+		b.misconfig = fmt.Errorf("no table: %w", dedupe.ErrMisconfigured)
+		var observed []error
+		began := time.Now()
+		op := claim(t, client, bodyA).Operation
+		s := dedupetest.RunHandlerWithOptions(t.Context(), op, posting("cash"),
+			engine.FinishOptions{OnWriteError: func(err error) { observed = append(observed, err) }})
+		if s.State != store.StateRetryable || !errors.Is(s.HandlerErr, store.ErrRejected) ||
+			!errors.Is(s.HandlerErr, dedupe.ErrMisconfigured) || s.Record.MayHaveUnrecordedEffect() {
+			t.Errorf("got %v by %s, %v; want retryable, with the reason", s.State, s.Event, s.HandlerErr)
+		}
+		if took := time.Since(began); took < time.Minute || took > 2*time.Minute {
+			t.Errorf("given up after %v, want a lease", took)
+		}
+		if n := len(observed); n < 2 || !errors.Is(observed[0], dedupe.ErrMisconfigured) || observed[n-1] != nil {
+			t.Errorf("told %v, want the reason, and nil in the end", observed)
+		}
+	})
+}
+
+// While the store is down, the transaction's outcome is unknown, so the retries continue.
+func TestTxIsNotRejectedByAnOutage(t *testing.T) {
+	t.Parallel()
+	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
+		op := claim(t, client, bodyA).Operation
+		b.mu.Lock()
+		b.misconfig = dedupe.ErrMisconfigured
+		b.mu.Unlock()
+		b.SetPersistentFault(loseRequest)
+		time.AfterFunc(time.Hour, func() {
+			b.mu.Lock()
+			b.misconfig = nil
+			b.mu.Unlock()
+			b.SetPersistentFault(noFault)
+		})
+		s := dedupetest.RunHandler(t.Context(), op, posting("cash"))
+		if s.State != store.StateCompleted || b.balance("cash") != 1 {
+			t.Errorf("got %v, %v, booked %d times, want completed after the outage", s.State, s.Err, b.balance("cash"))
+		}
+	})
+}
+
+// openTx is a transaction that notes its calls.
+type openTx struct {
+	store store.Store
+	err   error
+	calls string
+}
+
+func (tx *openTx) join(store store.Store, _ store.Transaction) (store.Transaction, error) {
+	tx.store = store
+	return tx, nil
+}
+
+func (tx *openTx) CompareAndSwap(
+	ctx context.Context, k dedupe.Key, e store.Precondition, next store.Record,
+) (store.Record, error) {
+	tx.calls += "swap "
+	if tx.err != nil {
+		return store.Record{}, tx.err
+	}
+	return tx.store.CompareAndSwap(ctx, k, e, next)
+}
+
+func (tx *openTx) Discard(context.Context) { tx.calls += "discard" }
+
+func TestUSR25_EveryEndOfARunDiscardsTheTransactionOnce(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		then                func()
+		handlerErr, swapErr error
+		want                string
+	}{
+		"success":   {want: "swap discard"},
+		"rejected":  {swapErr: store.ErrRejected, want: "swap discard"},
+		"error":     {handlerErr: io.EOF, want: "discard"},
+		"permanent": {handlerErr: dedupe.Permanent(io.EOF), want: "discard"},
+		"panic":     {then: func() { panic("bug") }, want: "discard"},
+		"Goexit":    {then: runtime.Goexit, want: "discard"},
+	} {
+		withAccountDB(t, func(t *testing.T, _ *accountDB, client *dedupe.Client) {
+			tx, op := &openTx{err: c.swapErr}, claim(t, client, bodyA).Operation
+			dedupetest.RunHandler(t.Context(), op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+				err := op.CompleteInTx(tx.join)
+				if c.then != nil {
+					c.then()
+				}
+				return dedupe.Result{}, cmp.Or(err, c.handlerErr)
+			})
+			time.Sleep(time.Hour)
+			if tx.calls != c.want {
+				t.Errorf("%s: got the calls %q, want %q", name, tx.calls, c.want)
+			}
+			if op.CompleteInTx(tx.join) == nil {
+				t.Errorf("%s: a transaction joined after the run, so nobody would end it", name)
+			}
+		})
+	}
+}

@@ -1,0 +1,157 @@
+package rules_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestBeginReconcileRejectsWhatIsNotToBeReconciled(t *testing.T) {
+	t.Parallel()
+	for _, s := range startStates() {
+		mapStore := newMapStore()
+		client := newClient(t, mapStore, byMode["no_rerun"], dedupe.Config{})
+		if s.rec.State != store.StateAbsent {
+			mapStore.Put(atNow(s.rec))
+		}
+		c, err := engine.BeginReconcile(t.Context(), dedupetest.EngineOf(client), key,
+			engine.ReconcileOptions{Lease: time.Minute})
+		switch taken := mapStore.Get(key).Reconcile.Owner != s.rec.Reconcile.Owner; {
+		case taken && (err != nil || c == nil || c.Record.State != store.StateUnknown):
+			t.Errorf("%s: taken, but got %v, %v", s.name, c, err)
+		case !taken && (!errors.Is(err, sentinel.ErrNotAllowed) || c != nil):
+			t.Errorf("%s: not taken, but got %v, %v", s.name, c, err)
+		}
+	}
+}
+
+// The provider is asked only after every request that the owner could have sent has ended.
+func TestNextLookupAt(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		locked, wrote, want time.Duration
+	}{
+		"doubted in its lease": {50 * time.Second, 10 * time.Second, 80 * time.Second},
+		"doubted late":         {50 * time.Second, 70 * time.Second, 100 * time.Second},
+	} {
+		taken := with(unknown(store.NoRerun), func(r *store.Record) {
+			r.Lease.LockedUntil, r.Lease.HeartbeatAt = in(c.locked), in(c.wrote)
+		})
+		if got := taken.NextLookupAt(30 * time.Second); !got.Equal(in(c.want)) {
+			t.Errorf("%s: got %v, want %v", name, got.Sub(noon), c.want)
+		}
+	}
+}
+
+func TestOperatorsSayWhoAndWhy(t *testing.T) {
+	t.Parallel()
+	var seen []dedupe.Transition
+	cfg := dedupe.Config{Observe: func(_ context.Context, o dedupe.Transition) { seen = append(seen, o) }}
+	mapStore := newMapStore()
+	mapStore.Put(atNow(unknown(store.NoRerun)))
+	deduper := newClient(t, mapStore, byMode["no_rerun"], cfg)
+	ctx := t.Context()
+	for name, err := range map[string]error{
+		"resolve without who": second(triage.ResolveOutcome(ctx, deduper,
+			loadRecord(ctx, deduper, key), "", "looked", store.StateRetryable, nil)),
+		"resolve without why": second(triage.ResolveOutcome(ctx, deduper,
+			loadRecord(ctx, deduper, key), "ann", "", store.StateRetryable, nil)),
+		"override without who": second(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
+			rules.OperatorOverride{
+				Action: rules.ActionAllowRetry, Reason: "looked",
+			})),
+		"override without why": second(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
+			rules.OperatorOverride{
+				Action: rules.ActionAllowRetry, Operator: "ann",
+			})),
+	} {
+		if err == nil || errors.Is(err, sentinel.ErrNotAllowed) {
+			t.Errorf("%s: got %v, want an error that asks for it", name, err)
+		}
+	}
+	if _, swaps := mapStore.TakeCallCounts(); swaps+len(seen) > 0 {
+		t.Errorf("%d writes and %d observations of incomplete decisions", swaps, len(seen))
+	}
+	if _, err := triage.ResolveOutcome(ctx, deduper, loadRecord(ctx, deduper, key),
+		"ann", "phoned", store.StateRetryable, nil); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := triage.ResolveOutcome(ctx, deduper, loadRecord(ctx, deduper, key),
+		"bob", "purged", store.StateTerminated, nil); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
+		rules.OperatorOverride{
+			Action: rules.ActionAllowRetry, Operator: "eve", Reason: "wrong",
+		}); err != nil {
+		t.Fatal(err)
+	}
+	if len(seen) != 3 || seen[0].Operator != "ann" || seen[0].Reason != "phoned" ||
+		seen[1].Operator != "bob" || seen[2].Operator != "eve" {
+		t.Errorf("observed %+v; want who and why", seen)
+	}
+	err := second(triage.ResolveOutcome(ctx, deduper, loadRecord(ctx, deduper, key), "ann", "again",
+		store.StateRetryable,
+		nil))
+	if !errors.Is(err, sentinel.ErrNotAllowed) || seen[3].Outcome != outcome.NotAllowed || seen[3].Err != nil {
+		t.Errorf("a rejection is an outcome, not a failure of the store: %+v", seen[3])
+	}
+}
+
+func second(_ store.Record, err error) error { return err }
+
+func TestLateCompletionReportsAnEffectButCausesNoneAfterAnEnd(t *testing.T) {
+	t.Parallel()
+	sends := &store.Result{OutboxMessages: []store.OutboxMessage{{To: "refunds"}}}
+	paid := []store.Step{{Name: "pay", State: store.StepCompleted, ProviderID: "re_1"}}
+	r, later := rules.Rules{Window: time.Hour, Lease: time.Minute}, noon.Add(time.Hour)
+	running := r.Apply(&store.Record{}, rules.Claim{Owner: "w", Fingerprint: "f", Mode: store.Rerun}, noon).Next
+	ended := r.Apply(running, rules.Resolve{To: store.StateTerminated, Operator: "ann"}, later).Next
+	resolved := r.Apply(running, rules.Resolve{To: store.StateCompleted, Operator: "ann"}, later).Next
+	for _, late := range []rules.Complete{
+		{Owner: "w", CommitsTx: true}, {Owner: "w", Result: sends, StepOutcomes: paid},
+	} {
+		if d := r.Apply(resolved, late, later); d.Write || d.Outcome != outcome.Lost || d.Incident == 0 {
+			t.Errorf("%+v after resolve: got %v with the incident %v, want lost and an incident",
+				late, d.Outcome, d.Incident)
+		}
+	}
+	for name, c := range map[string]struct {
+		report rules.Complete
+		want   store.State
+	}{
+		"a report":       {rules.Complete{}, store.StateCompleted},
+		"a transaction":  {rules.Complete{CommitsTx: true}, store.StateTerminated},
+		"a message":      {rules.Complete{Result: sends}, store.StateTerminated},
+		"a late payment": {rules.Complete{CommitsTx: true, Result: sends, StepOutcomes: paid}, store.StateCompleted},
+	} {
+		c.report.Owner = "w"
+		if d := r.Apply(ended, c.report, later); d.Next.State != c.want || d.Incident == 0 {
+			t.Errorf("%s: got %s with the incident %v, want %s and an incident", name, d.Next.State, d.Incident, c.want)
+		}
+	}
+}
+
+// SameKey does not store that a Call has begun, so the record of a crashed one has no step.
+func TestResolvedCallKeepsTheProvidersIDWithoutARecordedStep(t *testing.T) {
+	t.Parallel()
+	r := rules.Rules{Window: 48 * time.Hour, Lease: time.Minute, MaxAttempts: 5, DownstreamKeyTTL: 24 * time.Hour}
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	call := rules.Claim{Owner: "w", Fingerprint: "a", Mode: store.Rerun, HandlerKind: store.HandlerCall}
+	crashed := r.Apply(&store.Record{Key: key}, call, now).Next
+	paid := rules.Resolve{To: store.StateCompleted, Operator: "ann", ProviderID: "re_91"}
+	steps := r.Apply(crashed, paid, now.Add(time.Hour)).Next.Steps
+	if len(steps) != 1 || steps[0].Name != key.Operation || steps[0].ProviderID != "re_91" {
+		t.Errorf("got %+v, want the operation's step with the id re_91", steps)
+	}
+}

@@ -1,0 +1,333 @@
+package rules_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A story is a script in testdata/stories: a plain paragraph on what breaks without the rule, then commands, each block
+// with what it must print below a line of dashes. The commands are those of harness.command. -rewrite writes what they
+// print now.
+func TestStories(t *testing.T) {
+	t.Parallel()
+	paths, err := filepath.Glob(filepath.Join("testdata", "stories", "*.txt"))
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("no stories: %v", err)
+	}
+	for _, path := range paths {
+		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
+			text, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			prose, blocks := readStory(t, string(text))
+			if len(strings.Fields(prose)) < 20 {
+				t.Error("a story begins with a plain paragraph on what breaks without the rule")
+			}
+			var got string
+			synctest.Test(t, func(t *testing.T) {
+				got = prose + tell(t, blocks)
+			})
+			golden(t, path, got)
+		})
+	}
+}
+
+// A block is some commands, comments among them, and what they print.
+type block struct {
+	commands []string
+}
+
+const dashes = "----"
+
+func readStory(t *testing.T, text string) (prose string, blocks []block) {
+	t.Helper()
+	paragraphs := strings.Split(strings.TrimSpace(text), "\n\n")
+	for i, p := range paragraphs {
+		commands, _, ok := strings.Cut(p+"\n", "\n"+dashes+"\n")
+		switch {
+		case ok:
+			blocks = append(blocks, block{strings.Split(commands, "\n")})
+		case blocks == nil:
+			prose += p + "\n\n"
+		default:
+			t.Fatalf("paragraph %d has no line of dashes below its commands", i+1)
+		}
+	}
+	return prose, blocks
+}
+
+// tell runs the commands and gives the script as it should read.
+func tell(t *testing.T, blocks []block) string {
+	t.Helper()
+	w := newHarness(t)
+	defer w.end()
+	var b strings.Builder
+	for i, bl := range blocks {
+		if i > 0 {
+			b.WriteString("\n")
+		}
+		for _, line := range bl.commands {
+			b.WriteString(line + "\n")
+			if !strings.HasPrefix(line, "#") {
+				w.command(strings.Fields(line))
+				synctest.Wait()
+				w.printRecord()
+			}
+		}
+		b.WriteString(dashes + "\n" + w.printed())
+	}
+	return b.String()
+}
+
+// A harness is what a story happens in: one store, workers and reconcilers with their own connection to it,
+// a provider.
+type harness struct {
+	t        *testing.T
+	mapStore *dedupetest.MapStore
+	cfg      dedupe.Config         // of workers that appear from now on
+	policy   engine.RecoveryPolicy // their recovery
+	job      bool                  // their handler is a Job
+	start    time.Time
+	provider provider
+
+	mu      sync.Mutex // guards what follows: workers speak from their own goroutines
+	out     strings.Builder
+	workers map[string]*worker
+	names   map[string]string // tokens and downstream keys, as the story calls them
+	shown   string            // revision of the record that was printed last
+}
+
+func newHarness(t *testing.T) *harness {
+	return &harness{
+		t: t, mapStore: newMapStore(), start: time.Now(), workers: map[string]*worker{}, names: map[string]string{},
+		provider: provider{seen: map[string]bool{}, void: map[string]bool{}},
+	}
+}
+
+// say prints a line under a worker's name.
+func (h *harness) say(format string, args ...any) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	fmt.Fprintf(&h.out, format+"\n", args...)
+}
+
+func (h *harness) printed() string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s := h.out.String()
+	h.out.Reset()
+	return s
+}
+
+// end lets every goroutine of the story return.
+func (h *harness) end() {
+	for _, name := range slices.Sorted(maps.Keys(h.workers)) {
+		h.workers[name].crash()
+	}
+	time.Sleep(time.Hour) // whatever was about to end has ended
+}
+
+func (h *harness) worker(name string) *worker {
+	if p, ok := h.workers[name]; ok {
+		return p
+	}
+	if h.policy.Mode == 0 {
+		h.t.Fatal("say `config mode=…` first")
+	}
+	p := newWorker(h, name)
+	h.workers[name] = p
+	return p
+}
+
+// command runs one line of a story. See the cases for what there is.
+func (h *harness) command(words []string) {
+	verb, args := words[0], words[1:]
+	switch verb {
+	case "config": // mode= max_attempts= window= key_ttl= handler= provider=: for workers that appear from now on
+		h.configure(args)
+	case "advance": // lets time pass
+		time.Sleep(h.duration(args[0]))
+	case "delete": // the store's own deletion of an expired record
+		h.mapStore.Put(store.Record{Key: key})
+	case "provider": // forgets: every key it has seen
+		h.provider.seen = map[string]bool{}
+	case "operator":
+		h.operator(args[0])
+	case "fence":
+		h.say("fence: the start + %d ms", h.mapStore.Get(key).Lease.Fence-h.start.UnixMilli())
+	default:
+		h.worker(args[0]).command(verb, args[1:])
+	}
+}
+
+func (h *harness) configure(args []string) {
+	for _, a := range args {
+		name, value, _ := strings.Cut(a, "=")
+		switch name {
+		case "mode":
+			mode, ok := store.ParseRecoveryMode(value)
+			if !ok {
+				h.t.Fatalf("mode %q", value)
+			}
+			h.policy.Mode = mode
+		case "handler":
+			h.job = value == "job"
+		case "max_attempts":
+			n, err := strconv.Atoi(value)
+			if err != nil {
+				h.t.Fatal(err)
+			}
+			h.cfg.MaxAttempts = n
+		case "window":
+			h.cfg.Window = h.duration(value)
+		case "key_ttl":
+			h.policy.KeyTTL = h.duration(value)
+		case "provider":
+			h.provider.recognizes = value == "recognizes"
+		default:
+			h.t.Fatalf("config has no %q", name)
+		}
+	}
+}
+
+func (h *harness) duration(s string) time.Duration {
+	d, err := time.ParseDuration(s)
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	return d
+}
+
+// operator decides by the calls of package triage.
+func (h *harness) operator(what string) {
+	client := newClient(h.t, h.mapStore, byMode["no_rerun"], dedupe.Config{Window: window})
+	ctx := context.Background()
+	var err error
+	if state, ok := store.ParseState(what); ok {
+		_, err = triage.ResolveOutcome(ctx, client, loadRecord(ctx, client, key), "ann", "looked at the provider",
+			state, nil)
+	} else {
+		action := map[string]rules.OverrideAction{"allow-retry": rules.ActionAllowRetry}[what]
+		_, err = triage.ApplyOverride(ctx, client, loadRecord(ctx, client, key), rules.OperatorOverride{
+			Action: action, Operator: "ann", Reason: "looked",
+		})
+	}
+	h.say("operator: %s", result(err, "done"))
+}
+
+// result is what an error comes to for the story: the cause alone, since keys and hashes are the same in all.
+func result(err error, fine string) string {
+	if err == nil {
+		return fine
+	}
+	if e, ok := errors.AsType[*engine.Error](err); ok {
+		return e.Err.Error()
+	}
+	return err.Error()
+}
+
+// printRecord prints the record if it was written since it was last printed.
+func (h *harness) printRecord() {
+	rec := h.mapStore.Get(key)
+	if rec.Revision == h.shown {
+		return
+	}
+	h.shown = rec.Revision
+	h.say("record: %s", h.describe(rec))
+}
+
+func (h *harness) describe(r store.Record) string {
+	if r.State == store.StateAbsent {
+		return "absent"
+	}
+	owner := h.name(r.Lease.Owner, "nobody")
+	parts := []string{r.State.String() + " " + owner, fmt.Sprintf("attempt %d", r.Retry.Attempt)}
+	add := func(on bool, format string, args ...any) {
+		if on {
+			parts = append(parts, fmt.Sprintf(format, args...))
+		}
+	}
+	add(len(r.Steps) > 0, "steps %s", formatSteps(r))
+	add(r.Downstream.VoidGeneration > 0, "generation %d", r.Downstream.VoidGeneration)
+	add(r.Retry.Restarts > 0, "restarts %d", r.Retry.Restarts)
+	add(r.MayHaveUnrecordedEffect(), "%s", doubtOf(r))
+	add(r.Attention.Reasons != 0, "attention: %s", attentionReasons(r.Attention.Reasons))
+	add(r.State == store.StateInProgress, "lease to %s", h.at(r.Lease.LockedUntil))
+	add(r.Reconcile.Owner != "", "reconciler %s to %s", h.name(r.Reconcile.Owner, "?"), h.at(r.Reconcile.Until))
+	add(!r.Attention.At.IsZero() && r.State != store.StateInProgress, "listed at %s", h.at(r.Attention.At))
+	add(!r.ExpiresAt.IsZero(), "expires at %s", h.at(r.ExpiresAt))
+	add(r.State == store.StateCompleted, "result %s", resultOf(r))
+	add(r.Reason != "", "reason %q", r.Reason)
+	add(r.ReasonCode != "", "code %s", r.ReasonCode)
+	add(r.EndedBy != "", "ended by %s", r.EndedBy)
+	return strings.Join(parts, ", ")
+}
+
+func resultOf(r store.Record) string {
+	switch {
+	case r.Result == nil:
+		return "unknown"
+	case r.Result.Omitted != "":
+		return fmt.Sprintf("%d, body omitted: %s", r.Result.Status, r.Result.Omitted)
+	}
+	return strconv.Itoa(r.Result.Status)
+}
+
+// at is a time since the start of the story.
+func (h *harness) at(t time.Time) string { return short(t.Sub(h.start)) }
+
+func (h *harness) name(token, otherwise string) string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if n, ok := h.names[token]; ok {
+		return n
+	}
+	return otherwise
+}
+
+// call gives a token its name in the story, if it has none.
+func (h *harness) call(token, name string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if _, ok := h.names[token]; !ok && token != "" {
+		h.names[token] = name
+	}
+}
+
+// A provider is paid, once for each key if it recognizes them.
+type provider struct {
+	recognizes bool
+	seen, void map[string]bool
+	paid       int
+}
+
+func (p *provider) pay(key string) string {
+	switch {
+	case p.void[key]:
+		return "rejected by the provider: the key is void"
+	case p.recognizes && p.seen[key]:
+		return fmt.Sprintf("recognized by the provider, paid %d in all", p.paid)
+	}
+	p.seen[key] = true
+	p.paid++
+	return fmt.Sprintf("paid, %d in all", p.paid)
+}

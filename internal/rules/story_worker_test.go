@@ -1,0 +1,319 @@
+package rules_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"sync/atomic"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A worker of a story is a process with a connection to the store. Its handler does what it is told, step by step.
+type worker struct {
+	harness        *harness
+	name           string
+	faultyStore    *faultyStore
+	client         *dedupe.Client
+	reconciliation *engine.ReconcileLease
+	job            bool
+
+	run  *handlerRun // of its latest claim
+	runs []*handlerRun
+}
+
+// handlerRun is one claim and the run of its handler.
+type handlerRun struct {
+	orders  chan []string
+	cancel  context.CancelCauseFunc
+	abandon chan struct{}
+	gone    atomic.Bool // the process is no more: nothing is heard of it
+	over    atomic.Bool // the handler returned
+	key     string      // of the latest step
+}
+
+func newWorker(w *harness, name string) *worker {
+	p := &worker{harness: w, name: name, job: w.job, faultyStore: &faultyStore{MapStore: w.mapStore}}
+	p.faultyStore.BeforeWrite = func(next store.Record) { w.call(next.Reconcile.Owner, name) }
+	cfg := w.cfg
+	cfg.Window = cmp.Or(cfg.Window, window)
+	cfg.Observe = func(_ context.Context, o dedupe.Transition) {
+		if n := incidents(o.Incident); n != "" {
+			w.say("incident: %s", n)
+		}
+	}
+	p.client = newClient(w.t, p.faultyStore, *engine.WrapOpaque[dedupe.Recovery](w.policy), cfg)
+	return p
+}
+
+func (w *worker) command(verb string, args []string) {
+	switch verb {
+	case "claim": // for another request: claim w1 other
+		w.claim(len(args) > 0 && args[0] == "other")
+	case "giveup": // the claim's context ends
+		w.run.cancel(context.Canceled)
+	case "start_step", "end", "pay", "return", "quit":
+		w.tell(verb, args)
+	case "crash":
+		w.crash()
+	case "drain":
+		w.run.cancel(dedupe.ErrDraining)
+	case "fault": // what happens to the next write, or to the next n
+		w.fault(args)
+	case "slow": // the next response comes that late
+		w.faultyStore.Mu.Lock()
+		w.faultyStore.NextDelay = w.harness.duration(args[0])
+		w.faultyStore.Mu.Unlock()
+	case "cut":
+		w.faultyStore.SetPersistentFault(loseRequest)
+	case "heal":
+		w.faultyStore.SetPersistentFault(noFault)
+	case "arrive":
+		for _, err := range w.faultyStore.ApplyDelayedWrites() {
+			w.say("delayed write: %s", result(err, "lands"))
+		}
+	case "begin_reconcile", "resolve", "void", "lookup":
+		w.reconcile(verb, args)
+	default:
+		w.harness.t.Fatalf("no command %q", verb)
+	}
+}
+
+func (w *worker) say(format string, args ...any) {
+	w.harness.say("%s: %s", w.name, fmt.Sprintf(format, args...))
+}
+
+func (w *worker) fault(args []string) {
+	f, ok := map[string]fault{
+		"none": noFault, "lose-response": loseResponse, "lose-request": loseRequest,
+		"delayed": delayed, "too-large": dedupetest.TooLarge, "repeated-by-sdk": dedupetest.RepeatedBySDK,
+	}[args[0]]
+	if !ok {
+		w.harness.t.Fatalf("no fault %q", args[0])
+	}
+	n := 1
+	if len(args) > 1 {
+		if _, err := fmt.Sscan(args[1], &n); err != nil {
+			w.harness.t.Fatal(err)
+		}
+	}
+	for range n {
+		w.faultyStore.FailNext(f)
+	}
+}
+
+// claim claims on a goroutine of its own, and runs the handler if the operation is to be run.
+func (w *worker) claim(other bool) {
+	name := w.name
+	if n := len(w.runs) + 1; n > 1 {
+		name = fmt.Sprintf("%s#%d", w.name, n)
+	}
+	ctx, cancel := context.WithCancelCause(context.Background())
+	run := &handlerRun{
+		orders: make(chan []string),
+		cancel: cancel, abandon: make(chan struct{}),
+	}
+	w.run, w.runs = run, append(w.runs, run)
+	w.faultyStore.BeforeWrite = func(next store.Record) {
+		w.harness.call(next.Lease.Owner, name) // a token not yet known is that of the claim on its way
+		w.harness.call(next.Reconcile.Owner, name)
+	}
+	say := func(format string, args ...any) {
+		if !run.gone.Load() {
+			w.say(format, args...)
+		}
+	}
+	go func() {
+		a, err := dedupetest.EngineOf(w.client).Claim(ctx, w.request(other))
+		if err != nil {
+			say("claim: %s", result(err, ""))
+			return
+		}
+		w.handleClaim(ctx, run, a, say)
+	}()
+}
+
+func (w *worker) request(other bool) engine.ClaimRequest {
+	body := `{"amount":100}`
+	if other {
+		body = `{"amount":900}`
+	}
+	req, err := dedupetest.EngineOf(w.client).NewClaimRequest(key, []byte(body))
+	if err != nil {
+		w.harness.t.Error(err)
+	}
+	req.IsJob = w.job
+	return req
+}
+
+func (w *worker) handleClaim(ctx context.Context, run *handlerRun, a engine.ClaimResult, say func(string, ...any)) {
+	switch a.Outcome {
+	case outcome.Claimed:
+		say("claimed, attempt %d", a.Operation.Attempt())
+		s := dedupetest.RunUntilCrash(ctx, a.Operation, w.handle(run, say), run.abandon)
+		run.over.Store(true)
+		if s.Err != nil {
+			say("%s: %s", s.Event, result(s.Err, ""))
+			return
+		}
+		say("%s: %s, %s", s.Event, s.Outcome, s.State)
+	case outcome.InProgress:
+		say("in_progress, come back after %s", short(a.RetryAfter))
+	case outcome.Skipped:
+		say("replay of result %s", resultOf(a.Record))
+	default:
+		say("%s", a.Outcome)
+	}
+}
+
+// crash ends the process: nothing it sent is still on its way, and nothing is heard of it.
+func (w *worker) crash() {
+	w.faultyStore.SetPersistentFault(loseRequest)
+	for _, run := range w.runs {
+		if !run.gone.Swap(true) {
+			close(run.abandon)
+			close(run.orders)
+			run.cancel(context.Canceled)
+		}
+	}
+}
+
+func (w *worker) reconcile(verb string, args []string) {
+	ctx := context.Background()
+	switch verb {
+	case "begin_reconcile":
+		c, err := engine.BeginReconcile(ctx, dedupetest.EngineOf(w.client), key, engine.ReconcileOptions{
+			Lease: time.Minute, VoidsKeys: len(args) > 0 && args[0] == "voids",
+		})
+		w.say("begin_reconcile: %s", result(err, "leased"))
+		if err == nil {
+			w.reconciliation = c
+		}
+	case "lookup": // from when the provider's response can be trusted
+		w.say("may look up from %s on", w.harness.at(w.reconciliation.Record.NextLookupAt(w.harness.duration(args[0]))))
+	case "void": // the provider never executes the keys of older generations
+		for _, k := range w.reconciliation.Record.DownstreamKeys(args[0])[1:] {
+			w.harness.provider.void[k] = true
+		}
+		w.say("voided, paid %d in all", w.harness.provider.paid)
+	case "resolve":
+		resolution := rules.Resolve{To: store.StateRetryable, Reason: "asked the provider"}
+		if args[0] == "happened" {
+			resolution.StepTookEffect, resolution.ProviderID = true, "found"
+		} else {
+			resolution.To, _ = store.ParseState(args[0])
+			if resolution.To == store.StateCompleted {
+				resolution.Result = &store.Result{Status: 299}
+			}
+		}
+		_, err := w.reconciliation.Resolve(ctx, resolution)
+		w.say("resolve: %s", result(err, "done"))
+	}
+}
+
+// keyNumber is the number of the next downstream key that the story has not seen.
+func (h *harness) keyNumber() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	n := 1
+	for _, name := range h.names {
+		if len(name) > 4 && name[:4] == "key " {
+			n++
+		}
+	}
+	return n
+}
+
+// handle is a handler that waits for orders. It ignores its context, as a handler in a blocking call does.
+func (w *worker) handle(run *handlerRun, say func(string, ...any)) dedupetest.Handler {
+	return func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {
+		stop := context.AfterFunc(ctx, func() {
+			if !run.over.Load() {
+				say("the handler is told to stop: %v", context.Cause(ctx))
+			}
+		})
+		defer stop()
+		_, err := w.obey(context.WithoutCancel(ctx), run, op)
+		run.over.Store(true)
+		if err != nil {
+			return store.Result{}, err
+		}
+		return store.Result{Status: 200}, nil
+	}
+}
+
+// tell gives the handler an order.
+func (w *worker) tell(verb string, args []string) {
+	select {
+	case w.run.orders <- append([]string{verb}, args...):
+	default:
+		w.say("no handler waits to be told: %s", verb)
+	}
+}
+
+// obey follows orders, in the handler or in a step. "end" ends a step. "return" ends the step and the handler.
+func (w *worker) obey(ctx context.Context, run *handlerRun, op *dedupe.Operation) (returns bool, _ error) {
+	for order := range run.orders {
+		switch order[0] {
+		case "quit": // GiveUp around a plain error
+			return true, dedupe.GiveUp(errors.New("boom"), func(context.Context) error {
+				w.say("sends its notice, and the record is %s", w.harness.mapStore.Get(key).State)
+				return nil
+			})
+		case "start_step":
+			if returns, err := w.step(ctx, run, op, order[1]); returns {
+				return true, err
+			}
+		case "pay":
+			w.say("%s", w.harness.provider.pay(run.key))
+		default:
+			return order[0] == "return", errorNamed(order[1])
+		}
+	}
+	runtime.Goexit() // crashed
+	panic("unreachable")
+}
+
+func (w *worker) step(ctx context.Context, run *handlerRun, op *dedupe.Operation, name string) (returns bool, _ error) {
+	began := false
+	id, err := dedupe.Step(ctx, op, name, func(ctx context.Context, key string) (_ string, err error) {
+		began, run.key = true, key
+		w.harness.call(key, fmt.Sprintf("key %d", w.harness.keyNumber()))
+		w.say("may perform %s under %s", name, w.harness.name(key, "?"))
+		returns, err = w.obey(ctx, run, op)
+		return "id", err
+	})
+	switch {
+	case began:
+	case err == nil:
+		w.say("%s is completed already: %s", name, id)
+	default:
+		w.say("start_step: %s", result(err, ""))
+	}
+	return returns, err
+}
+
+func errorNamed(name string) error {
+	err := errors.New("boom")
+	switch name {
+	case "ok":
+		return nil
+	case "error":
+		return err
+	case "not-committed":
+		return dedupe.NotCommitted(err)
+	case "permanent":
+		return dedupe.Permanent(err)
+	case "unknown":
+		return dedupe.Unknown(err)
+	}
+	return fmt.Errorf("no such return: %s", name)
+}

@@ -1,0 +1,54 @@
+package rules_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// The worker's key TTL counts even if the end is written by somebody who does not know the worker's recovery.
+func TestRecordOutlivesTheLongestKeyTTL(t *testing.T) {
+	t.Parallel()
+	const keyTTL = 45 * 24 * time.Hour
+	other := startState{}.rules()
+	sameKey, perStep := other, other
+	sameKey.DownstreamKeyTTL = keyTTL
+	perStep.LongestStepKeyTTL = keyTTL
+
+	claim := rules.Claim{Owner: "own", Fingerprint: requestA, Mode: store.RerunUnlessStarted}
+	start := rules.StartStep{Owner: "own", Step: "charge"}
+	release := rules.ReleaseClaim{Owner: "own", Cause: rules.CauseNotCommitted}
+	withMessage := rules.Complete{Owner: "own", Result: sending().Result}
+	ends := map[string][]rules.Event{
+		"completed":                  {rules.Complete{Owner: "own"}},
+		"failed":                     {rules.FailPermanently{Owner: "own"}},
+		"never retried":              {release},
+		"claimed by another version": {release, claim, rules.Complete{Owner: "own"}},
+		"messages sent":              {withMessage, rules.MarkOutboxSent{Owner: "own"}},
+		"resolved by an operator":    {rules.Resolve{To: store.StateCompleted, Operator: "ann"}},
+		"terminated by an operator":  {rules.Resolve{To: store.StateTerminated, Operator: "ann"}},
+		"resolved by a reconciler": {
+			start,
+			rules.BeginReconcile{Token: "rec", Lease: time.Minute},
+			rules.Resolve{Token: "rec", To: store.StateRetryable, StepTookEffect: true},
+			claim,
+			rules.Complete{Owner: "own"},
+		},
+	}
+	for _, worker := range []rules.Rules{sameKey, perStep} {
+		for _, before := range []store.Record{{Key: key}, retryable(), retriedImport()} {
+			for name, events := range ends {
+				rec, now := worker.Apply(&before, claim, noon).Next, noon
+				for _, ev := range events {
+					now = now.Add(time.Hour)
+					rec = other.Apply(rec, ev, now).Next
+				}
+				if want := now.Add(keyTTL + maxClockSkew); !rec.ExpiresAt.Equal(want) {
+					t.Errorf("%s, then %s: got the expiry %v, want %v", before.State, name, rec.ExpiresAt, want)
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,224 @@
+//go:build integration
+
+package killtest_test
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/fakebank"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
+	"github.com/claimonce/claimonce/store"
+)
+
+// atOnce is how many rows run at a time: they wait for leases most of the time.
+const atOnce = "24"
+
+func TestMain(m *testing.M) {
+	flag.Parse()
+	if err := flag.Set("test.parallel", atOnce); err != nil {
+		panic(err)
+	}
+	os.Exit(m.Run())
+}
+
+// A worker killed at each point, or left without a response: one charge, and nothing left open.
+func TestKillPoints(t *testing.T) {
+	t.Parallel()
+	place := newPlace(t)
+	for _, r := range table() {
+		t.Run(r.String(), func(t *testing.T) {
+			t.Parallel()
+			ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)
+			defer cancel()
+			w := place.newHarness(t, r)
+			w.send(ctx, t)
+			for _, at := range []kill{r.kill, r.then} {
+				if at.point != 0 {
+					w.dies(ctx, t, r.env(at))
+				}
+			}
+			end := w.survivor(t)
+			rec := w.awaitOutcome(ctx, t)
+			w.arrived(ctx, t)
+			end()
+			w.compare(ctx, t, rec)
+		})
+	}
+}
+
+const key = "order-1"
+
+func (h *harness) send(ctx context.Context, t *testing.T) {
+	t.Helper()
+	reference := "inv-1" + h.row.fault.word()
+	if h.row.declines {
+		reference += "-declined"
+	}
+	body := fmt.Sprintf(`{"reference":%q,"account":"acc-1","amount":"12.50","currency":"EUR"}`, reference)
+	if err := testsetup.SendAsProducer(ctx, h.messages, h.queue,
+		testsetup.ProducerMessage{Key: key, Body: body}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// awaitOutcome waits until the operation has its outcome, its messages are out, and the queue is empty.
+func (h *harness) awaitOutcome(ctx context.Context, t *testing.T) store.Record {
+	t.Helper()
+	tick := time.NewTicker(200 * time.Millisecond)
+	defer tick.Stop()
+	for {
+		rec, err := h.store.Load(ctx, dedupe.Key{Operation: h.row.name, ID: key})
+		if err == nil && endOf(rec) != "" && !rec.HasUnsentMessages() && h.empty(ctx, t, h.queue) {
+			return rec
+		}
+		if err == nil && rec.State == store.StateUnknown && endOf(rec) == "" && h.resolutions < h.row.resolutions {
+			h.resolve(ctx, t, rec)
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			t.Fatalf("no outcome yet: the record is %v, %q, listed %v; %v",
+				rec.State, rec.Reason, rec.Attention.Reasons, context.Cause(ctx))
+		}
+	}
+}
+
+func (h *harness) client() *fakebank.Client {
+	return fakebank.NewClient(h.provider, 10*time.Second, nil)
+}
+
+// arrived waits until no request is on its way to the provider any more.
+func (h *harness) arrived(ctx context.Context, t *testing.T) {
+	t.Helper()
+	if h.row.fault == 0 {
+		return
+	}
+	client := h.client()
+	tick := time.NewTicker(200 * time.Millisecond)
+	defer tick.Stop()
+	for {
+		if n, err := client.CountDelayedRequests(ctx); err == nil && n == 0 {
+			return
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			t.Fatalf("requests stay on their way: %v", context.Cause(ctx))
+		}
+	}
+}
+
+// endOf is "" while an operation has none.
+func endOf(rec store.Record) ending {
+	switch {
+	case rec.State == store.StateCompleted:
+		return completed
+	case rec.State == store.StateFailed:
+		return failed
+	case rec.State == store.StateUnknown && rec.Attention.Reasons&store.AttentionDeclined != 0:
+		return undecided
+	case rec.State == store.StateRetryable && rec.Attention.Reasons&store.AttentionExhausted != 0 && rec.Partial():
+		return partial
+	}
+	return ""
+}
+
+func (h *harness) empty(ctx context.Context, t *testing.T, queue string) bool {
+	t.Helper()
+	out, err := h.messages.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{
+		QueueUrl: &queue, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameAll},
+	})
+	if err != nil {
+		return false
+	}
+	for _, n := range []types.QueueAttributeName{
+		types.QueueAttributeNameApproximateNumberOfMessages,
+		types.QueueAttributeNameApproximateNumberOfMessagesNotVisible,
+		types.QueueAttributeNameApproximateNumberOfMessagesDelayed,
+	} {
+		if v := out.Attributes[string(n)]; v != "" && v != "0" {
+			return false
+		}
+	}
+	return true
+}
+
+// compare looks at what really happened.
+func (h *harness) compare(ctx context.Context, t *testing.T, rec store.Record) {
+	t.Helper()
+	check := func(what string, got, want int) {
+		if got != want {
+			t.Errorf("%s: %d, want %d", what, got, want)
+		}
+	}
+	if end := endOf(rec); end != h.row.end {
+		t.Errorf("it ended %s, want %s", end, h.row.end)
+	}
+	if listed := rec.Attention.Reasons != 0; listed != (h.row.end == undecided || h.row.end == partial) {
+		t.Errorf("the record is on the operators' list: %v", listed)
+	}
+	if dead := !h.empty(ctx, t, h.queue+"-dlq"); dead != (h.row.end != completed) {
+		t.Errorf("there is a dead letter: %v", dead)
+	}
+	holds, payments := h.effects(ctx, t)
+	check("holds", len(holds), h.row.holds)
+	check("effects", len(payments), h.row.effect)
+	check("resolutions of an operator", h.resolutions, h.row.resolutions)
+	check("attempts", rec.Retry.Attempt, h.row.runs)
+	check("voided generations", rec.Downstream.VoidGeneration, h.row.voids)
+	sent, different := h.sent(ctx, t)
+	check("messages", sent, h.row.sent)
+	if different > 1 {
+		t.Errorf("the messages have %d different keys, so that whoever gets them takes them for more than one",
+			different)
+	}
+	if h.row.end == completed {
+		h.wantResult(ctx, t, rec, payments)
+	}
+}
+
+// sent counts outbox messages and their different keys.
+func (h *harness) sent(ctx context.Context, t *testing.T) (all, different int) {
+	t.Helper()
+	keys := map[string]bool{}
+	for {
+		out, err := h.messages.ReceiveMessage(ctx, &awssqs.ReceiveMessageInput{
+			QueueUrl: &h.replies, MaxNumberOfMessages: 10, WaitTimeSeconds: 1, MessageAttributeNames: []string{"All"},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(out.Messages) == 0 {
+			return all, len(keys)
+		}
+		for _, m := range out.Messages {
+			all++
+			keys[aws.ToString(m.MessageAttributes["Idempotency-Key"].StringValue)] = true
+		}
+	}
+}
+
+// wantResult checks that the stored result names an effect of the last step.
+func (h *harness) wantResult(ctx context.Context, t *testing.T, rec store.Record, ids []string) {
+	t.Helper()
+	res, err := engine.FromClient(h.dedupe).ReplayResult(ctx, rec)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !slices.ContainsFunc(ids, func(id string) bool { return strings.Contains(string(res.Body), id) }) {
+		t.Errorf("got the result %s, want one of %q in it", res.Body, ids)
+	}
+}

@@ -1,0 +1,196 @@
+package costs_test
+
+import (
+	"context"
+	"flag"
+	"log/slog"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestMain(m *testing.M) {
+	slog.SetDefault(slog.New(slog.DiscardHandler))
+	m.Run()
+}
+
+var rewrite = flag.Bool("rewrite", false, "rewrite the table of docs/costs.md")
+
+// Every number of the table is what the path costs, in requests and in units of capacity as DynamoDB bills them.
+func TestCostsOfPaths(t *testing.T) {
+	basetest.SkipIfShort(t)
+	t.Parallel()
+	for _, p := range all() {
+		t.Run(p.name, func(t *testing.T) {
+			t.Parallel()
+			inBubble(t, func(t *testing.T, h *harness) {
+				if p.before != nil {
+					p.before(h)
+				}
+				if got := h.costOf(func() { p.run(h) }); got != p.want {
+					t.Errorf("got %+v, want %+v", got, p.want)
+				}
+			})
+		})
+	}
+}
+
+const (
+	begin = "<!-- costs: begin -->\n"
+	end   = "<!-- costs: end -->\n"
+)
+
+func TestCostsDocument(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join("..", "..", "..", "docs", "costs.md")
+	page, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	head, rest, ok := strings.Cut(string(page), begin)
+	_, tail, closed := strings.Cut(rest, end)
+	if !ok || !closed {
+		t.Fatalf("%s has no place for the table between %q and %q", file, begin, end)
+	}
+	var b strings.Builder
+	b.WriteString(head + begin +
+		"| path | DynamoDB requests | write units | read units | write units of the index | SQS calls to send |\n" +
+		"|---|---|---|---|---|---|\n")
+	for _, p := range all() {
+		b.WriteString("| " + p.name + " " + p.want.String() + "\n")
+	}
+	b.WriteString(end + tail)
+	if *rewrite {
+		if err := os.WriteFile(file, []byte(b.String()), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		return
+	}
+	if b.String() != string(page) {
+		t.Errorf("the table of %s is not that of this package; write it anew with -rewrite", file)
+	}
+}
+
+// docs/costs.md gives this formula. The results cannot be compressed, so they are stored at their full size.
+func TestWriteUnitsFollowTheFormula(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{0, 100, 400, 2000, 10_000, 100_000} {
+		inBubble(t, func(t *testing.T, h *harness) {
+			key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: strings.Repeat("k", 26)}
+			charge := func(context.Context, string) (dedupe.Result, error) {
+				return dedupe.Result{Body: basetest.IncompressibleBytes(size)}, nil
+			}
+			inOneStep := func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				return dedupetest.RunAsOnlyStep(ctx, op, "charge", charge)
+			}
+			deliver := func() {
+				if _, err := dedupe.Do(t.Context(), h.client, key, []byte("1"), h.recovery, inOneStep); err != nil {
+					t.Fatal(err)
+				}
+			}
+			const steps = 1
+			extra := math.Ceil(float64(size-450) / 1024)
+			if got, want := h.costOf(deliver).write, 2+steps+extra; got != want {
+				t.Errorf("an operation with a result of %d bytes: got %v write units, want %v", size, got, want)
+			}
+			if got, want := h.costOf(deliver).write, 1+extra; got != want {
+				t.Errorf("a duplicate with a result of %d bytes: got %v write units, want %v", size, got, want)
+			}
+		})
+	}
+}
+
+// A worker's outbox messages are another worker's operations: sent twice, each runs once, with key, tenant and time
+// by default settings.
+func TestOutboxMessagesAreNextWorkersOperations(t *testing.T) {
+	t.Parallel()
+	for _, fifo := range []bool{false, true} {
+		inBubble(t, func(t *testing.T, h *harness) {
+			to := h.standard
+			if fifo {
+				to = h.fifo
+			}
+			sender := sqs.NewSender(sqs.SenderConfig{Client: h.queues})
+			var sent store.OutboxBatch
+			h.send = func(ctx context.Context, d store.OutboxBatch) error {
+				sent = d
+				return sender.Send(ctx, d)
+			}
+			if err := h.do(1, sends(to)); err != nil {
+				t.Fatal(err)
+			}
+			<-time.After(6 * time.Minute) // past what a FIFO queue remembers: the copies are delivered
+			sent.Replayed = true
+			if err := sender.Send(t.Context(), sent); err != nil {
+				t.Fatal(err)
+			}
+			got := h.receive(to, 2*len(sent.Messages))
+			var want []string
+			for _, m := range sent.Messages {
+				want = append(want, m.Key)
+			}
+			slices.Sort(got)
+			slices.Sort(want)
+			if !slices.Equal(got, want) {
+				t.Errorf("got runs of %v, want one of each of %v", got, want)
+			}
+		})
+	}
+}
+
+// receive runs a worker with default settings until it has settled that many deliveries, and returns the keys that
+// it ran.
+func (h *harness) receive(url string, deliveries int) (ran []string) {
+	h.t.Helper()
+	source, err := sqs.New(h.queues, url, sqs.Config{})
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(h.t.Context())
+	defer stop()
+	var mu sync.Mutex
+	handle := func(_ context.Context, op *dedupe.Operation, _ string) (string, error) {
+		mu.Lock()
+		defer mu.Unlock()
+		if op.Key().Tenant != "acme" {
+			h.t.Errorf("got tenant %q, want that of the operation that sent it", op.Key().Tenant)
+		}
+		ran = append(ran, op.Key().ID)
+		return "ok", nil
+	}
+	c, err := consumer.New(consumer.Config{
+		Operation: "book", Source: source, Store: h.store, Handler: consumer.JSON(handle),
+		Recovery: dedupe.AtLeastOnce(), Tenant: consumer.TenantAttribute("Tenant"),
+		Observe: func(_ context.Context, e consumer.Event) {
+			mu.Lock()
+			defer mu.Unlock()
+			if e.Disposition != queue.Acked {
+				h.t.Errorf("got %v, want each acked", e.Disposition)
+			}
+			if deliveries--; deliveries == 0 {
+				stop()
+			}
+		},
+		Advanced: consumer.Advanced{AcceptShortWindow: "the queue has no dead-letter queue"},
+	})
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	if err := c.Run(ctx); err != nil {
+		h.t.Fatal(err)
+	}
+	return ran
+}

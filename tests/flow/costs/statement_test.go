@@ -1,0 +1,160 @@
+package costs_test
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"runtime"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/ops/admin"
+	"github.com/claimonce/claimonce/store"
+)
+
+const (
+	million   = 1_000_000
+	sampled   = 400
+	maxMemory = 500 << 20
+)
+
+func refundKey(n int) dedupe.Key {
+	return dedupe.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprintf("01JH%022d", n)}
+}
+
+func refundID(n int) string { return fmt.Sprintf("re_%024d", n) }
+
+// A sample is what real refunds have shown.
+type sample struct {
+	record    store.Record
+	readUnits float64 // of a comparison with a million such records
+}
+
+// takeSample runs real refunds with labels on DynamoDB, and compares them.
+func takeSample(tb testing.TB) sample {
+	tb.Helper()
+	h := newHarness(tb)
+	for n := range sampled {
+		_, err := dedupe.Do(tb.Context(), h.client, refundKey(n), []byte(`{}`), h.recovery,
+			func(ctx context.Context, op *dedupe.Operation) (string, error) {
+				return dedupe.Step(ctx, op, "refund", func(context.Context, string) (string, error) {
+					return refundID(n), nil
+				})
+			}, dedupe.Labels(map[string]string{"amount": "12.00 EUR", "customer": "cus_0123456789"}))
+		if err != nil {
+			tb.Fatal(err)
+		}
+	}
+	spent := h.costOf(func() { compareRefunds(tb, h.client, sampled) })
+	if spent.write > 0 {
+		tb.Errorf("a comparison has cost %g write units, want none", spent.write)
+	}
+	rec, err := engine.FromClient(h.client).Load(tb.Context(), refundKey(0))
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return sample{rec, spent.read * million / sampled}
+}
+
+// compareRefunds reads a statement of the first refunds from CSV, and compares it. The last one was paid twice.
+func compareRefunds(tb testing.TB, client *dedupe.Client, refunds int) {
+	tb.Helper()
+	file, export := io.Pipe()
+	go func() {
+		w := bufio.NewWriter(export)
+		fmt.Fprintln(w, "id,created,amount,currency,reference")
+		for n := range refunds + 1 {
+			key := store.Record{Key: refundKey(min(n, refunds-1))}.DownstreamKey("refund", 0)
+			fmt.Fprintf(w, "%s,2026-06-01 12:00:00,-12.00,EUR,%s\n", refundID(n), key)
+		}
+		export.CloseWithError(w.Flush())
+	}()
+	lines, err := admin.ReadStatement("export", file, admin.StatementColumns{
+		Reference: "reference", ID: "id", Statuses: map[string]admin.LineStatus{"amount=negative": admin.LinePaid},
+	})
+	if err != nil {
+		tb.Fatal(err)
+	}
+	adminClient := admin.Client{Dedupe: client}
+	statement := admin.Statement{Scope: admin.Scope{Operation: "refund"}, Lines: lines, ScanRate: math.Inf(1)}
+	found, err := adminClient.Compare(tb.Context(), statement)
+	// Without a period, it must keep each step that has no line. That takes the most memory.
+	if !errors.Is(err, admin.ErrInconclusive) || found.Matched != refunds-1 || len(found.Discrepancies) != 1 {
+		tb.Fatalf("got %d agreed, %d differences and %v; want all but one agreed",
+			found.Matched, len(found.Discrepancies), err)
+	}
+}
+
+// A generated store makes up a million refunds page by page, one every two seconds. It holds none of them.
+type generated struct {
+	store.Store
+
+	like store.Record
+}
+
+func (g generated) Describe() store.Capabilities { return store.Capabilities{List: g.List} }
+
+func (g generated) List(_ context.Context, q store.Query) (store.Page, error) {
+	const pageSize = 2000 // about a page of DynamoDB
+	first, _ := strconv.Atoi(q.Cursor)
+	page := store.Page{Scanned: pageSize}
+	for n := first; n < first+pageSize; n++ {
+		rec := g.like.Clone()
+		rec.Key = refundKey(n)
+		rec.EndedAt = rec.EndedAt.Add(time.Duration(n-million) * 2 * time.Second)
+		rec.Steps[0].StartedAt = rec.EndedAt.Add(-time.Second)
+		rec.Steps[0].ProviderID = refundID(n)
+		page.Records = append(page.Records, rec)
+	}
+	if first+pageSize < million {
+		page.NextCursor = strconv.Itoa(first + pageSize)
+	}
+	return page, nil
+}
+
+// BenchmarkCompareAMillion fails above 500 MiB. A day's statement is no easier than the month's: without a period,
+// each record that has no line waits for the end of the scan.
+func BenchmarkCompareAMillion(b *testing.B) {
+	s := takeSample(b)
+	client, err := dedupe.NewClient(generated{like: s.record}, dedupe.Config{})
+	if err != nil {
+		b.Fatal(err)
+	}
+	for _, lines := range []int{million / 30, million} {
+		b.Run(fmt.Sprint(lines, "-lines"), func(b *testing.B) {
+			for b.Loop() {
+				compareRefunds(b, client, lines)
+			}
+			var memory runtime.MemStats
+			runtime.ReadMemStats(&memory) // Sys never falls, so it is at least the peak of the whole process.
+			b.ReportMetric(float64(memory.Sys>>20), "MiB")
+			b.ReportMetric(s.readUnits, "read-units")
+			if memory.Sys > maxMemory {
+				b.Errorf("got %d MiB, want at most %d", memory.Sys>>20, maxMemory>>20)
+			}
+		})
+	}
+}
+
+func TestAComparisonCostsWhatTheGuideSays(t *testing.T) {
+	basetest.SkipIfShort(t)
+	t.Parallel()
+	page, err := os.ReadFile("../../../docs/reconciliation.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const round = 10_000
+	want := fmt.Sprintf("about %.0f0,000 read units", takeSample(t).readUnits/round)
+	if !strings.Contains(string(page), want) {
+		t.Errorf("docs/reconciliation.md does not say %q", want)
+	}
+}
