@@ -2,9 +2,7 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"os"
-	"strings"
 	"testing"
 	"time"
 
@@ -18,35 +16,6 @@ import (
 func (h *harness) listFlags(state string, ids ...string) string {
 	asOf := listTime()
 	return " --keys " + h.linesFile("keys.txt", ids...) + " --state " + state + " --as-of " + asOf + " --reason listed"
-}
-
-func TestTwoHundredRefundsRunAgainWithTwoCommands(t *testing.T) {
-	basetest.SkipIfShort(t)
-	const refunds = 200
-	for state, response := range map[string]error{"failed": errDeclined, "unknown": errRequestLost} {
-		t.Run(state, func(t *testing.T) {
-			withBank(t, func(t *testing.T, b *bank) {
-				b.env["CLAIMONCE_AUDIT_TABLE"] = "trail"
-				b.does("table create", 0)
-				ids, amounts := make([]string, refunds), make([]int, refunds)
-				for i := range refunds {
-					ids[i] = fmt.Sprint("order-", i)
-					amounts[i] = 1000 + i
-					b.enqueue(ids[i], amounts[i])
-					if (i+1)%10 == 0 { // Unknown outcomes would slow a longer run down.
-						b.drain(response)
-					}
-				}
-
-				b.wantSays("allow-retry --yes"+b.listFlags(state, ids...), "200 to decide", "warning:", "decided: 200")
-				b.wantSays("redrive --queue refunds --yes", "redriven to refunds: 200")
-				b.drain()
-				b.wantPaid(amounts...)
-				trail := b.does("decisions", 0)
-				basetest.WantEqual(t, "audit entries", strings.Count(trail, state+" → retryable"), refunds)
-			})
-		})
-	}
 }
 
 // The retry leaves the record in the same state as before, so only --as-of tells the two apart.

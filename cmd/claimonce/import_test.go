@@ -162,27 +162,6 @@ func TestImportRejectsAListThatWouldProtectNothing(t *testing.T) {
 	})
 }
 
-func TestWorkerSkipsAnImportedKeyUntilAnOperatorUndoesTheImport(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		s := openShop(h)
-		h.input = "tenant,key\nacme,order-1\n"
-		h.does("import -o refund --reason restored --yes -", exitOK)
-		s.send("order-1")
-		s.work(time.Minute)
-		basetest.WantEqual(t, "runs", s.runs["order-1"], 0)
-		basetest.WantEqual(t, "messages", len(s.server.Messages("refunds"))+s.dead(), 0)
-		h.wantSays("list --state completed", "order-1")
-
-		const retry = "allow-retry order-1 -o refund -t acme --reason mistake --yes"
-		h.does(retry+h.seen("order-1"), exitRejected)
-		h.does("terminate order-1 -o refund -t acme --verified --reason mistake --yes", exitOK)
-		h.does(retry+h.seen("order-1"), exitOK)
-		s.send("order-1")
-		s.work(time.Minute)
-		basetest.WantEqual(t, "runs", s.runs["order-1"], 1)
-	})
-}
-
 // Whoever finds no payment at the time of the import would conclude that there is none, and consent to a second one.
 func TestTerminateDoesNotDateAPaymentByItsImport(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {

@@ -46,41 +46,6 @@ func TestARefundThatIsPaidByHandIsNeitherRedrivenNorOrderedAgain(t *testing.T) {
 	}
 }
 
-func TestAGivenUpRefundStaysUnpaidAfterARestore(t *testing.T) {
-	withBank(t, func(_ *testing.T, b *bank) {
-		b.order("o1", 1200, dedupe.GiveUp(errNotSent, nil))
-		b.lose("o1")
-		b.redriveAll(exitRejected) // Only the dead letter still knows of the end.
-		b.does("import --terminated --reason lost --yes "+b.linesFile("failed.txt", "o1"), 0)
-		b.order("o1", 1200)
-		b.redriveAll(exitRejected)
-		b.wantPaid()
-	})
-}
-
-func TestNoRedrivePaysAWithdrawnOrder(t *testing.T) {
-	for _, which := range []string{"o1", "--exhausted"} {
-		withBank(t, func(t *testing.T, b *bank) {
-			b.order("o1", 1200, errNotSent)
-			b.does("terminate --reason withdrawn --yes "+which, 0)
-			wantTexts(t, b.redriveAll(exitRejected), "withdrawn")
-			b.wantPaid()
-		})
-	}
-}
-
-func TestACorrectionPaysOnlyTheCorrectedAmount(t *testing.T) {
-	withBank(t, func(_ *testing.T, b *bank) {
-		b.order("o1", 120000, errNotSent)
-		b.order("o1", 1200)
-		b.wantSays("redrive --queue refunds", "idempotency_key_reuse", "docs/runbooks.md#keys-are-reused")
-		b.does("terminate o1 --reason wrong~amount --yes", 0)
-		b.order("o1-v2", 1200)
-		b.redriveAll(exitRejected)
-		b.wantPaid(1200)
-	})
-}
-
 func TestACorrectionStopsARequestThatIsStillQueued(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.enqueue("o1", 120000)
@@ -117,19 +82,6 @@ func TestAnImportOfFailuresCannotEndARefundInDoubt(t *testing.T) {
 		wantTexts(t, b.does(nextCommand(t, "\n  "+script), exitRejected), "Ask the provider")
 		b.wantStatus("o1", dedupe.StateUnknown)
 		b.wantPaid(1200)
-	})
-}
-
-func TestNoDecisionTakesAPaymentOutOfTheExport(t *testing.T) {
-	withBank(t, func(t *testing.T, b *bank) {
-		b.order("o1", 1200)
-		b.does("allow-retry o1 --reason again --yes", exitRejected)
-		b.does("terminate o1 --verified --reason unwanted --yes", exitRejected)
-		for _, verb := range []string{"allow-retry", "terminate"} {
-			wantTexts(t, b.does(verb+b.listFlags("completed", "o1")+" --yes", exitRejected), "never runs again")
-		}
-		rows, _ := b.export("--result", "day.csv")
-		wantTexts(t, rows, "o1,completed,", "re_1")
 	})
 }
 

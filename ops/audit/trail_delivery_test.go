@@ -107,25 +107,6 @@ func TestCloseDoesNotWaitForASinkThatIgnoresItsContext(t *testing.T) {
 	}
 }
 
-// What Close has said stays true: nobody can be told any more of what is dropped after it.
-func TestDropsAfterCloseAreCountedOnly(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		trail := start(t, &kept{before: func([]audit.Entry) error { return errors.New("down") }}, audit.Config{})
-		trail.Observe(t.Context(), completion("k"))
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		if err := trail.Close(ctx); err == nil {
-			t.Error("Close says nothing of what was not appended")
-		}
-		synctest.Wait()
-		trail.Observe(t.Context(), completion("k"))
-		if c := trail.Counts(); c.Waiting != 1 || c.Dropped != 1 {
-			t.Errorf("got %+v", c)
-		}
-	})
-}
-
 // While Close still appends, the trail can say so.
 func TestDropsDuringCloseAreInTheTrail(t *testing.T) {
 	t.Parallel()

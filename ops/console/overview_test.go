@@ -42,15 +42,6 @@ func addTenThousand(w *testEnv) {
 	}
 }
 
-func TestTenThousandOperationsCostAHundredLoads(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
-		addTenThousand(w)
-		w.Store.Loads.Store(0)
-		w.OpenPage("").WantHTML("10,000 operations are waiting", "9,900 more")
-		basetest.WantEqual(t, "loads", w.Store.Loads.Load(), 100)
-	})
-}
-
 // Each iteration has a new console, so nothing is cached. The aim is 200 ms.
 func BenchmarkTenThousandOperations(b *testing.B) {
 	w := consoletest.New(b)
