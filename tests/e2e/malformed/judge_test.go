@@ -20,7 +20,7 @@ import (
 
 // A test sends this many messages, of which at least this many are malformed.
 var (
-	messages  = basetest.UsualOrExhaustive(300, 17_000)
+	messages  = basetest.UsualOrExhaustive(300, 18_000)
 	malformed = basetest.UsualOrExhaustive(150, 10_000)
 )
 
