@@ -9,7 +9,6 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
@@ -255,16 +254,6 @@ func (c *cloud) wantDead(reason, body string) awstest.Message {
 	}
 	c.t.Errorf("no dead letter with the reason %q and the body %s among %+v", reason, body, c.deadLetters())
 	return awstest.Message{}
-}
-
-// operations lists the calls from a time on, of the kinds that are named.
-func (c *cloud) operations(kinds ...string) (names []string, at []time.Time) {
-	for _, call := range c.server.Calls() {
-		if slices.Contains(kinds, call.Operation) {
-			names, at = append(names, call.Operation), append(at, call.Time)
-		}
-	}
-	return names, at
 }
 
 // maxReceives sets the queue's own limit on deliveries.

@@ -65,7 +65,10 @@ func wantJobRunOnce(t *testing.T, cfg aws.Config) {
 		ended <- runWorker(ctx, cfg, queueURL, name, job)
 		stop()
 	}()
-	drained := sendAndDrain(ctx, t, queues, queueURL) && sendAndDrain(ctx, t, queues, queueURL)
+	drained := true
+	for range 2 { // The second message is a duplicate.
+		drained = drained && sendAndDrain(ctx, t, queues, queueURL)
+	}
 	stop()
 	if err := <-ended; err != nil || !drained || runs.Load() != 1 {
 		t.Errorf("got %d runs and %v (queue drained: %v), want 1 run", runs.Load(), err, drained)
