@@ -233,6 +233,6 @@ test('console', async (t) => {
     await heading(page, 'Done').waitFor();
     await link(page, 'order-19').click();
     await see(page, 'order-19', 'terminated');
-    assert.equal(await page.locator('.heading .badge').first().textContent(), 'Terminated');
+    assert.equal(await page.locator('.heading .badge').first().textContent(), 'Partial'); // Its credit note stands.
   });
 });
