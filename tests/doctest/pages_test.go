@@ -42,7 +42,7 @@ func TestProducersInOtherLanguagesAreTheTestedOnes(t *testing.T) {
 	page := read(t, "../../docs/other-languages.md")
 	for language, file := range map[string]string{"python": "refund.py", "js": "refund.mjs"} {
 		blocks := regexp.MustCompile("(?s)```"+language+"(\n.*?)```").FindAllStringSubmatch(page, -1)
-		if len(blocks) != 1 || !strings.Contains(read(t, "../languages/"+file), blocks[0][1]) {
+		if len(blocks) != 1 || !strings.Contains(read(t, "../compat/languages/"+file), blocks[0][1]) {
 			t.Errorf("got %d blocks of %s, want one that is whole lines of %s", len(blocks), language, file)
 		}
 	}

@@ -46,10 +46,11 @@ func (s *simulation) rest(all []demand, last *process) {
 	}
 	s.redrive(all)
 	// With few receives, the failures that are left of an operation's script can use up a redrive's deliveries too.
+	// And if the deliveries ran out before the attempts, the first redrive gets only the attempts that were left.
 	ranOut := func(d demand) bool {
 		return s.ranOutOfDeliveries(d.key) && s.record(d.key).State == store.StateRetryable
 	}
-	for i := s.receives; i < s.maxAttempts && slices.ContainsFunc(all, ranOut); i += s.receives {
+	for i := 0; i < s.maxAttempts && slices.ContainsFunc(all, ranOut); i += s.receives {
 		s.redrive(all)
 	}
 	s.check(all, true)
