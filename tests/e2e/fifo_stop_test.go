@@ -103,7 +103,7 @@ func TestLIF11_FIFOStopWithoutTimeToFinish(t *testing.T) {
 }
 
 // An unknown head: the group waits for it, or goes on without it, as the configuration says.
-func TestFIFOPendingGroups(t *testing.T) {
+func TestFIFOUnknownGroups(t *testing.T) {
 	for name, skip := range map[string]bool{"block": false, "skip": true} {
 		t.Run(name, func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, r *harness) {

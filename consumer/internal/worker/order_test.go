@@ -223,7 +223,7 @@ func TestAnOutageIsNotTheHeadsTime(t *testing.T) {
 	})
 }
 
-func TestPendingSkipIsForGroupsOnly(t *testing.T) {
+func TestUnknownSkipIsForGroupsOnly(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Recovery, h.Config.DeadLetterUnknownInGroup = dedupe.AtMostOnce(), true
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
