@@ -346,9 +346,11 @@ func TestOtherIndexIsRejectedOnlyIfRecordsWouldJoinItOrBreakIt(t *testing.T) {
 		{"customer_id", types.ScalarAttributeTypeS, false}, // DynamoDB would reject each record.
 		{"tenant", types.ScalarAttributeTypeN, false},
 		{"id", types.ScalarAttributeTypeN, false},
+		{"ttl", types.ScalarAttributeTypeN, false}, // Records get the table's TTL attribute.
 	} {
 		e := env{client: clientOf(awstest.New()), table: "app"}
-		table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly}.make(t, e.client, e.table)
+		table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly, ttl: "ttl"}.
+			make(t, e.client, e.table)
 		index := types.CreateGlobalSecondaryIndexAction{
 			IndexName:  aws.String("newest"),
 			Projection: &types.Projection{ProjectionType: types.ProjectionTypeKeysOnly},
