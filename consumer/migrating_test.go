@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// What docs/adopting.md advises for a table that another program kept: the handler asks it before the effect.
+// What docs/upgrading.md advises for a table that another program kept: the handler asks it before the effect.
 func TestHandlerAsksTheFormerTable(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		former := map[string]string{"done": "COMPLETED", "lost": "INPROGRESS"}
@@ -48,7 +48,7 @@ func TestHandlerAsksTheFormerTable(t *testing.T) {
 	})
 }
 
-// docs/adopting.md says to stop writing a marker before the work. Otherwise a retry mistakes its own
+// docs/upgrading.md says to stop writing a marker before the work. Otherwise a retry mistakes its own
 // marker for a duplicate's, and records work that was never done.
 func TestFormerMarkBeforeTheWorkLosesIt(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {

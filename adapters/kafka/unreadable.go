@@ -70,7 +70,7 @@ func (s *Source) admitUnreadableBatch(batch *kgo.ErrDecompressTooLarge) {
 	span := fmt.Sprintf("offsets %d to %d", first, batch.NextOffset-1)
 	decodeErr := fmt.Errorf("the batch at %s of %s is corrupt or too large to decompress; "+
 		"resend it in smaller batches, with the same keys; for kgo.MaxDecompressBatchBytes, "+
-		"see docs/troubleshooting.md#unreadable-kafka-batch", span, p)
+		"see docs/runbooks.md#unreadable-kafka-batch", span, p)
 	s.cfg.Logger.Error("a batch cannot be read; a stub goes to the dead-letter topic", "err", decodeErr)
 	decodeErr = fmt.Errorf("it is a stub: %w", decodeErr)
 	if p.tracker != nil {

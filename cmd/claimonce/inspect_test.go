@@ -193,7 +193,7 @@ func withDerivedState(rec store.Record, state string) store.Record {
 }
 
 func TestAStateHasOneNameInTheDocsOnTheCommandLineAndInTheConsole(t *testing.T) {
-	statesPage, err := os.ReadFile("../../docs/states.md")
+	statesPage, err := os.ReadFile("../../docs/how-it-works.md")
 	basetest.Must(t, err)
 	rows := regexp.MustCompile("(?m)^\\| `(.+)` \\|.*\\| (yes|no) \\|$").FindAllStringSubmatch(string(statesPage), -1)
 	onCall(t, func(t *testing.T, h *harness) {
@@ -218,8 +218,8 @@ func TestAStateHasOneNameInTheDocsOnTheCommandLineAndInTheConsole(t *testing.T) 
 				}
 			})
 		}
-		basetest.WantEqual(t, "causes in docs/states.md", len(causes), int(triage.CauseNone)+1)
-		basetest.WantEqual(t, "states in docs/states.md", len(states), len(triage.ListableStates()))
+		basetest.WantEqual(t, "causes in docs/how-it-works.md", len(causes), int(triage.CauseNone)+1)
+		basetest.WantEqual(t, "states in docs/how-it-works.md", len(states), len(triage.ListableStates()))
 	})
 }
 

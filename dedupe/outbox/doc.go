@@ -28,5 +28,5 @@
 // # Without an incoming message
 //
 // A job or an API has no redelivery to rely on. It stores its messages with postgres.SendTx or dynamo.SendTx, or with
-// [Send] in an HTTP handler. A [Relay] then sends any messages that a crash has left unsent: see docs/producer.md.
+// [Send] in an HTTP handler. A [Relay] then sends any messages that a crash has left unsent: see docs/outbox.md.
 package outbox

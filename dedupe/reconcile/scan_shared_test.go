@@ -192,7 +192,7 @@ func (f *fleet) wantResolved(keys []dedupe.Key) {
 	}
 }
 
-// docs/costs.md quotes these numbers.
+// docs/deploying.md quotes these numbers.
 func TestOneScanServesAllOperationsAndProcesses(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {

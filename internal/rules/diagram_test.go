@@ -7,25 +7,25 @@ import (
 	"testing"
 )
 
-// The diagram of docs/states.md shows the common transitions, and a table below it shows the rest.
+// The diagram of docs/how-it-works.md shows the common transitions, and a table below it shows the rest.
 func TestStatesPageShowsExactlyTheRealTransitions(t *testing.T) {
 	t.Parallel()
 	documented, actual := documentedTransitions(t), actualTransitions()
 	for transition, example := range actual {
 		if !documented[transition] {
-			t.Errorf("docs/states.md lacks %s, as in %q", transition, example)
+			t.Errorf("docs/how-it-works.md lacks %s, as in %q", transition, example)
 		}
 	}
 	for transition := range documented {
 		if actual[transition] == "" {
-			t.Errorf("docs/states.md shows %s, but no event causes it", transition)
+			t.Errorf("docs/how-it-works.md shows %s, but no event causes it", transition)
 		}
 	}
 }
 
 func documentedTransitions(t *testing.T) map[string]bool {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/states.md")
+	page, err := os.ReadFile("../../docs/how-it-works.md")
 	if err != nil {
 		t.Fatal(err)
 	}

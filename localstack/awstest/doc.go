@@ -55,5 +55,5 @@
 //
 // tests/verifyaws checks this server against the AWS behaviour that claimonce relies on. Random call sequences (test
 // tag integration) compare it with other servers. Where they differ, other projects' tests on AWS decide, and then
-// the documentation. tests/docs/aws-facts.md cites those tests.
+// the documentation. tests/verifyaws/README.md cites those tests.
 package awstest

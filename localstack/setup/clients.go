@@ -67,7 +67,7 @@ func (o options) newClients(cfg aws.Config) (clients, error) {
 	}
 	if err != nil {
 		return clients{}, fmt.Errorf("%w\nsetup serves only emulators: name yours with -endpoint or AWS_ENDPOINT_URL, "+
-			"or start one with -local; for an AWS account, see docs/infrastructure.md", err)
+			"or start one with -local; for an AWS account, see docs/deploying.md", err)
 	}
 	return c, nil
 }

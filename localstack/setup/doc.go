@@ -4,7 +4,7 @@
 //	go run ./localstack/setup -local                             # on a server of its own, until Ctrl-C
 //
 // Without -endpoint, it finds the emulator as the AWS SDK does, for example in AWS_ENDPOINT_URL. It makes no call if a
-// service has no endpoint, or one of AWS. For an AWS account, see docs/infrastructure.md.
+// service has no endpoint, or one of AWS. For an AWS account, see docs/deploying.md.
 //
 // It is safe to run again. If an existing resource has other settings, setup names them, leaves them unchanged and
 // exits with 1. If an interrupted run left the dead-letter queue without its redrive allow policy, setup adds it. If

@@ -427,7 +427,7 @@ func (idx *statementIndex) unclearLineProblems() []string {
 		describeProblemLocations("these lines name a payment, but don't fit the header; "+
 			"ask the provider what they mean", texts),
 		describeProblemLocations("these lines share an id or have none, so one may be a second payment or a return; "+
-			"ask the provider, and see docs/troubleshooting.md#statement-lines-share-an-id", idx.conflicts))
+			"ask the provider, and see docs/runbooks.md#statement-lines-share-an-id", idx.conflicts))
 }
 
 // unmatchedLines returns the lines that no step has matched. A line without a key is unrelated: it may be a fee, or a

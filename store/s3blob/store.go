@@ -263,7 +263,7 @@ func withAdvice(err error) error {
 	case "AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken":
 		return fmt.Errorf("%w: the credentials are not accepted, "+
 			"or lack s3:PutObject, s3:GetObject or s3:ListBucket, "+
-			"or Config.Owner does not own the bucket; see docs/troubleshooting.md#s3-denies-access: %w",
+			"or Config.Owner does not own the bucket; see docs/runbooks.md#s3-denies-access: %w",
 			store.ErrMisconfigured, err)
 	case "InvalidObjectState":
 		return fmt.Errorf("%w: the object was moved to an archive "+

@@ -14,7 +14,7 @@ import (
 
 // This file compiles short blocks that no example has.
 
-// docs/adopting.md.
+// docs/upgrading.md.
 func _(
 	ctx context.Context, op *dedupe.Operation, r Refund, errFunctionDied error,
 	formerRecord func(context.Context, Refund) (struct{ Status, RefundID string }, error),

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// This file runs the basic consumer of docs/kafka.md, its key from docs/keys.md, and the handler of docs/producer.md.
+// This file runs the basic consumer of docs/kafka.md, its key from docs/keys.md, and the handler of docs/outbox.md.
 
 // basicKafkaConsumer returns the page's config, with a source on the test's virtual network.
 func basicKafkaConsumer(depot *cluster) consumer.Config {

@@ -28,7 +28,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the blocks of docs/observability.md, docs/graceful-shutdown.md and docs/concurrency.md.
+// This file runs the blocks of docs/observability.md, docs/workers.md and docs/workers.md.
 
 // A backlogEnv is a queue of jobs, with the config of a worker for it.
 type backlogEnv struct {

@@ -29,7 +29,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// This file runs the job of docs/producer.md, and its wrong versions from docs/mistakes.md.
+// This file runs the job of docs/outbox.md, and its wrong versions from docs/mistakes.md.
 // tests/e2e/producertest tries the right way with real kills, on PostgreSQL too.
 
 // A payoutTable stands for the job's pool. Its primary key is the payout's id.

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the programs of docs/routes.md. Wrong code must do the harm that docs/mistakes.md says.
+// This file runs the programs of docs/workers.md. Wrong code must do the harm that docs/mistakes.md says.
 
 // storefront notes each effect.
 type storefront struct {

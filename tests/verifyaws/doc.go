@@ -1,5 +1,5 @@
 // Command verifyaws checks, on an account of SQS and DynamoDB, the behavior that this module relies on: the facts of
-// tests/docs/aws-facts.md, each by its id.
+// tests/verifyaws/README.md, each by its id.
 //
 //	go run ./tests/verifyaws [-endpoint URL] [-region REGION] [-prefix PREFIX] [-known FILE] [-keep] [-yes]
 //

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// An awsFact is an AWS behavior that this module relies on. tests/docs/aws-facts.md describes it under the same id.
+// An awsFact is an AWS behavior that this module relies on. tests/verifyaws/README.md describes it under the same id.
 type awsFact struct {
 	id            string
 	name          string // of the check
@@ -252,7 +252,7 @@ func parseKnownFailures(r io.Reader, all []awsFact) (knownFailures, error) {
 		_, twice := list[id]
 		switch {
 		case !exists:
-			errs = append(errs, fmt.Errorf("line %d: there is no fact %q in tests/docs/aws-facts.md", n, id))
+			errs = append(errs, fmt.Errorf("line %d: there is no fact %q in tests/verifyaws/README.md", n, id))
 		case !is:
 			errs = append(errs, fmt.Errorf("line %d: %s is not checked, so that it cannot fail; take it off", n, id))
 		case twice:

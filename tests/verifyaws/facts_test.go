@@ -32,7 +32,7 @@ func TestEveryFactHoldsOnAwstest(t *testing.T) {
 	}
 }
 
-// row is a line of a table of tests/docs/aws-facts.md.
+// row is a line of a table of tests/verifyaws/README.md.
 type row struct{ id, says, relied, claimed, check string }
 
 const (

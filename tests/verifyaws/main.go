@@ -109,7 +109,7 @@ func runChecksAndCleanUp(
 	case ctx.Err() != nil:
 		return errors.New("interrupted; what was created is deleted")
 	case !allVerdictsAcceptable(verdicts):
-		return errors.New("not every fact holds here: tests/docs/aws-facts.md says what relies on each")
+		return errors.New("not every fact holds here: tests/verifyaws/README.md says what relies on each")
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-# The assumptions of tests/docs/aws-facts.md, on five emulators.
+# The assumptions of tests/verifyaws/README.md, on five emulators.
 # awstest has no known difference, and those of the others are in tests/verifyaws/known.
 # awstest fills in where a server lacks SQS or DynamoDB.
 # shellcheck shell=bash
@@ -23,7 +23,7 @@ facts_of_others() { # AWSTEST LOCALSTACK
   with_server ministack facts_of_ministack
   with_server moto facts_of_moto "$1"
   wait "$beside"
-  check 'what localstack does of tests/docs/aws-facts.md' ended "$?" "$RUN_DIR/beside"
+  check 'what localstack does of tests/verifyaws/README.md' ended "$?" "$RUN_DIR/beside"
   tail -n 1 "$RUN_DIR/localstack.facts"
 }
 
@@ -58,7 +58,7 @@ ended() { cat "$2" && return "$1"; } # STATUS OUTPUT
 
 # aws_facts NAME SQS DYNAMO checks one server and prints the counts.
 aws_facts() {
-  check "what $1 does of tests/docs/aws-facts.md" aws_facts_hold "$@"
+  check "what $1 does of tests/verifyaws/README.md" aws_facts_hold "$@"
   tail -n 1 "$RUN_DIR/$1.facts"
 }
 

@@ -7,7 +7,7 @@ ecosystem_clients() {
   producer_tests
 }
 
-# These are the producers of docs/other-languages.md, with their official SDKs.
+# These are the producers of docs/keys.md, with their official SDKs.
 producer_tests() {
   check 'install boto3' need_venv producers || return
   check "install AWS's SDK for Node" need_npm producers || return

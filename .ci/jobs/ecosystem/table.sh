@@ -1,4 +1,4 @@
-# The AWS CLI commands and the CloudFormation template of docs/infrastructure.md, on ministack.
+# The AWS CLI commands and the CloudFormation template of docs/deploying.md, on ministack.
 # shellcheck shell=bash
 
 ecosystem_table() {
@@ -20,7 +20,7 @@ published_tables() { # URL
 # table_block NAME prints the block that follows the page's comment <!-- ci: table NAME -->.
 table_block() {
   awk -v mark="<!-- ci: table $1 -->" \
-    '$0 == mark { found = 1 } found && /^```/ { if (inside++) exit; next } inside' docs/infrastructure.md
+    '$0 == mark { found = 1 } found && /^```/ { if (inside++) exit; next } inside' docs/deploying.md
 }
 
 table_from_commands() { # KIND STATUS

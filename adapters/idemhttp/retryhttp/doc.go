@@ -25,7 +25,7 @@
 //  6. If an attempt may have taken effect and no later one tells the outcome, the error is an [UnknownError].
 //     Otherwise you get the last response, whatever its status.
 //
-// docs/client.md has the whole table.
+// docs/http.md has the whole table.
 //
 // # Timeouts
 //

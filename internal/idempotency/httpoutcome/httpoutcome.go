@@ -99,7 +99,7 @@ func isKeyInUseCode(code string) bool {
 }
 
 // parseRetryHints returns the server's error code, and its advice on a retry: "true", "false" or "".
-// docs/client.md names the source of each header.
+// docs/http.md names the source of each header.
 func parseRetryHints(h http.Header, text []byte) (code, advice string) {
 	var body struct {
 		Code      string

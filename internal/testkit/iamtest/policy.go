@@ -137,7 +137,7 @@ func WantExactPolicy(
 		t.Fatal(err)
 	}
 	if !bytes.Equal(got, want) {
-		t.Errorf("%s is not what a %s calls (make golden writes it anew; tell in docs/infrastructure.md why): "+
+		t.Errorf("%s is not what a %s calls (make golden writes it anew; tell in docs/deploying.md why): "+
 			"got\n%swant\n%s", file, role, got, want)
 	}
 }

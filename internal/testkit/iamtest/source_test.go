@@ -21,7 +21,7 @@ func TestEveryCallInTheSourceIsInAPolicy(t *testing.T) {
 	if *rewrite {
 		t.Skip("the policies are being written")
 	}
-	page, err := os.ReadFile("../../../docs/infrastructure.md")
+	page, err := os.ReadFile("../../../docs/deploying.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func TestEveryCallInTheSourceIsInAPolicy(t *testing.T) {
 	}
 	for _, action := range allowed {
 		if _, name, _ := strings.Cut(action, ":"); !strings.Contains(string(page), "`"+name+"`") {
-			t.Errorf("docs/infrastructure.md does not say what %s is for", action)
+			t.Errorf("docs/deploying.md does not say what %s is for", action)
 		}
 	}
 	calls, found := regexp.MustCompile(`\bclient\.([A-Z]\w+)\(ctx, `), 0

@@ -1,3 +1,3 @@
-// Package languages runs the producers of docs/other-languages.md, in Python and in Node, against a worker.
+// Package languages runs the producers of docs/keys.md, in Python and in Node, against a worker.
 // It also follows that page's advice for each rejected message. Run it with: bash .ci/run ecosystem/clients
 package languages

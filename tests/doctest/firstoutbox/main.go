@@ -1,4 +1,4 @@
-// Command firstoutbox is the complete producer of docs/producer.md.
+// Command firstoutbox is the complete producer of docs/outbox.md.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Package ownconfig is the worker of docs/infrastructure.md, which uses an existing aws.Config and an existing table.
+// Package ownconfig is the worker of docs/deploying.md, which uses an existing aws.Config and an existing table.
 package ownconfig
 
 import (

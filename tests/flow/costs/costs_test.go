@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-var rewrite = flag.Bool("rewrite", false, "rewrite the table of docs/costs.md")
+var rewrite = flag.Bool("rewrite", false, "rewrite the table of docs/deploying.md")
 
 // Every number of the table is what the path costs, in requests and in units of capacity as DynamoDB bills them.
 func TestCostsOfPaths(t *testing.T) {
@@ -84,7 +84,7 @@ func TestCostsDocument(t *testing.T) {
 	}
 }
 
-// docs/costs.md gives this formula. The results cannot be compressed, so they are stored at their full size.
+// docs/deploying.md gives this formula. The results cannot be compressed, so they are stored at their full size.
 func TestWriteUnitsFollowTheFormula(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{0, 100, 400, 2000, 10_000, 100_000} {

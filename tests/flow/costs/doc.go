@@ -1,2 +1,2 @@
-// Package costs counts what each path through this module costs on DynamoDB and SQS. Its tests check docs/costs.md.
+// Package costs counts what each path through this module costs on DynamoDB and SQS. Its tests check docs/deploying.md.
 package costs
