@@ -54,6 +54,7 @@ func TestConfigReportsEveryProblem(t *testing.T) {
 }
 
 // OPS-11: combinations under which a healthy owner would lose its lease, or a window end too soon, are rejected.
+// Reported elsewhere: a reaper killed healthy jobs with slow heartbeats. https://github.com/hurttlocker/o8/issues/1585
 func TestOPS11_ConfigRelations(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

@@ -9,63 +9,48 @@ copyright: Licensed under Apache 2.0
 
 # Every page in docs/ must be listed here, or under repository_only below. Keep each label to one line.
 nav:
-  - Home: README.md
-  - Overview and quick start: overview.md # This is the repository's README.md.
-  - Get started:
+  - Home and quick start: index.md # This is the repository's README.md.
+  - Start:
       - Background jobs: jobs.md
       - Refunds and payments: refunds.md
-      - Payouts: payouts.md
-      - Testing on LocalStack: localstack.md
-  - Topics:
-      - Idempotency keys: keys.md
-      - Retries and backoff: retries.md
-      - Dead-letter queues: dead-letters.md
-      - Concurrency and ordering: concurrency.md
-      - Graceful shutdown: graceful-shutdown.md
       - Testing: testing.md
-      - Routing job types: routes.md
-      - Operation status: status.md
-      - Steps and sagas: steps.md
+      - Testing on LocalStack: localstack.md
+      - How it works: how-it-works.md
+      - Guarantees: guarantees.md
+  - Guides:
+      - Idempotency keys: keys.md
+      - Retries and dead letters: retries.md
+      - Scaling, routing, shutdown: workers.md
       - Payment providers: providers.md
-      - Common mistakes: mistakes.md
+      - Steps and sagas: steps.md
+      - Payouts: payouts.md
   - Integrations:
       - Kafka: kafka.md
-      - PostgreSQL: postgres.md
       - AWS Lambda: lambda.md
+      - PostgreSQL: postgres.md
       - HTTP APIs and webhooks: http.md
-      - HTTP clients: client.md
-      - Transactional outbox: producer.md
-      - Python and Node: other-languages.md
-      - Own loop or cron job: own-loop.md
+      - Transactional outbox: outbox.md
+      - Your own loop: own-loop.md
   - Production:
-      - Adoption and migration: adopting.md
-      - Deploying on AWS: infrastructure.md
+      - Deploying on AWS: deploying.md
       - Security: security.md
       - Observability: observability.md
-      - Troubleshooting: troubleshooting.md
+      - Stuck payments: console.md
       - Runbooks: runbooks.md
-      - Web console: console.md
-      - Capacity planning: capacity.md
-      - Upgrading: upgrading.md
-      - Backup and restore: restore.md
+      - Migrating and upgrading: upgrading.md
       - Reconciliation: reconciliation.md
+      - Backup and restore: restore.md
   - Reference:
       - Configuration: configuration.md
       - Command line: cli.md
-      - How it works: how-it-works.md
-      - Guarantees: guarantees.md
-      - Operation states: states.md
-      - Costs on AWS: costs.md
-      - Benchmarks: benchmarks.md
-      - Alternatives: alternatives.md
-      - Glossary: glossary.md
+      - Metrics and error codes: metrics.md
+      - Benchmarks, alternatives: benchmarks.md
 
 extra:
   # Pages for maintainers stay out of the navigation and the search. Links to them lead to the repository.
   repository_only:
-    - adr/*
     - architecture.md
-    - writing-a-source.md
+    - design.md
 
 theme:
   custom_dir: theme

@@ -24,6 +24,8 @@ import (
 )
 
 // KAF-05: what can never be run goes to the dead letters, and the position moves on.
+// Reported elsewhere: an undecodable record blocked its partition forever.
+// https://github.com/spring-projects/spring-kafka/issues/1287
 func TestWhatCannotBeRunIsDeadLetteredKAF05(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -66,6 +68,8 @@ func TestWhatCannotBeRunIsDeadLetteredKAF05(t *testing.T) {
 }
 
 // KAF-12: while dead letters cannot be written, nothing is lost, the position stays, and other keys go on.
+// Reported elsewhere: the offset was committed although the dead letter failed.
+// https://github.com/PostHog/posthog/pull/95200
 func TestDeadLettersThatFailKAF12(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

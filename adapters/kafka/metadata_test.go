@@ -123,6 +123,8 @@ func (x *team) retain(d time.Duration) {
 }
 
 // KAF-07: a group whose positions are gone reads all again, and runs nothing again.
+// Reported elsewhere: the group's offsets expired, and the whole topic was read again.
+// https://github.com/dpkp/kafka-python/issues/612
 func TestForgottenPositionsRunNothingAgainKAF07(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -135,6 +135,8 @@ func nothing(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result,
 }
 
 // KAF-10: a value that is null is neither empty nor the text null, to handlers, fingerprints and dead letters.
+// Reported elsewhere: a null value crashed decoders, or turned into "" or "null".
+// https://github.com/segmentio/kafka-go/issues/659
 func TestNullValuesKAF10(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -171,6 +173,7 @@ func TestNullValuesKAF10(t *testing.T) {
 }
 
 // KAF-14: attempts are bounded, over restarts too, and meanwhile other keys go on.
+// Reported elsewhere: a failing handler was retried forever. https://github.com/it-at-m/zammad-ai/issues/173
 func TestAttemptsAreBoundedKAF14(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

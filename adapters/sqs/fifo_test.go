@@ -128,6 +128,7 @@ func TestStandardReceiveIsNotRepeated(t *testing.T) {
 }
 
 // SQS-08: a FIFO queue rejects the delete by an expired handle. The delivery is over; the message is not.
+// Reported elsewhere: a FIFO receipt handle expired before the delete. https://github.com/aws/aws-sdk-js/issues/1750
 func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 	inFIFO(t, func(t *testing.T, r *harness) {
 		s := r.open(adapter.Config{})

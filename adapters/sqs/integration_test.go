@@ -246,6 +246,7 @@ func deviates() map[string][]string {
 }
 
 // SQS-13: what the server does with deduplication is told, whatever it is.
+// Reported elsewhere: emulators deduplicated differently from AWS. https://github.com/softwaremill/elasticmq/issues/354
 func TestSQS13_ServerDeviations(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()

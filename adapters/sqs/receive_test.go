@@ -23,6 +23,8 @@ import (
 )
 
 // SQS-01: a queue's own visibility counts unless another is configured.
+// Reported elsewhere: a library overrode the queue's 150 s visibility timeout with 30 s, so slow handlers ran
+// repeatedly. https://github.com/Particular/NServiceBus/issues/6197
 func TestSQS01_Visibility(t *testing.T) {
 	for _, c := range []struct {
 		name       string
@@ -61,6 +63,8 @@ func TestSQS01_Visibility(t *testing.T) {
 }
 
 // SQS-15: what is not asked for is not sent, and a key would seem to be missing.
+// Reported elsewhere: the key seemed missing because the receive didn't request it.
+// https://github.com/softwaremill/elasticmq/pull/106
 func TestSQS15_AllAttributesAreAskedFor(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})

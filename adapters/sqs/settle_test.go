@@ -46,6 +46,8 @@ func (h *harness) gathered(s *adapter.Source, f func()) {
 }
 
 // SQS-05: a batch delete gets status 200 and a failed entry in it.
+// Reported elsewhere: failed entries of a batch delete went unnoticed behind status 200.
+// https://github.com/bbc/sqs-consumer/issues/193
 func TestSQS05_OnlyTheFailedEntryIsSentAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
@@ -148,6 +150,8 @@ func TestWholeCallIsRepeated(t *testing.T) {
 }
 
 // SQS-07: one message in two deliveries, deleted in one batch with eight others.
+// Reported elsewhere: a repeated message id made AWS reject a whole batch delete.
+// https://github.com/awspring/spring-cloud-aws/pull/1654
 func TestSQS07_OneMessageTwiceInABatch(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})

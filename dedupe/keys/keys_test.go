@@ -114,6 +114,7 @@ func TestTimeIsInTheKey(t *testing.T) {
 	})
 }
 
+// Reported elsewhere: concurrent generators made the same key. https://github.com/oklog/ulid/issues/33
 func TestKEY10_ManyGoroutines(t *testing.T) {
 	t.Parallel()
 	wantDistinctKeys(t, 64, 500)

@@ -126,6 +126,7 @@ func TestFileRaceOfProcesses(t *testing.T) {
 	}
 }
 
+// Reported elsewhere: processes started together made the same keys. https://github.com/hashicorp/packer/pull/557
 func TestKEY12_ManyProcesses(t *testing.T) {
 	t.Parallel()
 	const processes = 50

@@ -131,6 +131,8 @@ func with(f func(*config)) config {
 }
 
 // After an outage: 500 runs whose leases have ended, 300 of them paid, and one lookup that hangs.
+// Reported elsewhere: after an outage, unsafe work was retried until it succeeded.
+// https://techecho.bigdataflowing.com/en/item/6415220
 func TestOPS12_AfterAnOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -76,6 +76,8 @@ func TestFPR16_VolatileFieldsDoNotCount(t *testing.T) {
 	wantOutcome(t, claim(t, client, changed), outcome.KeyReuse)
 }
 
+// Reported elsewhere: hashing the envelope's id made retries fail.
+// https://github.com/Universal-Commerce-Protocol/ucp/pull/782
 func TestFPR17_OnlyThePayloadCounts(t *testing.T) {
 	t.Parallel()
 	client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), dedupe.Config{

@@ -12,6 +12,6 @@
 //	outage.go    an operation whose provider stays unavailable
 //	terminal.go  what a terminal record keeps
 //
-// To change a rule, edit its file and the matching row in a table_*_test.go file. "make golden" then rewrites
-// tests/docs/state-machine.md. The tests of tests/modelcheck search for crashes and races that break the new rule.
+// The tables in table_*_test.go give the result of every event in every state. To change a rule, edit its file and the
+// matching rows. The tests of tests/modelcheck then search for crashes and races that break the new rule.
 package rules

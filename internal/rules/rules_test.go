@@ -31,7 +31,16 @@ type row struct {
 }
 
 // A cell gives the outcome of some events. The new state and the changed fields follow an arrow, and incidents are in
-// brackets. Times are relative to the event.
+// brackets. Times are relative to the event, and some fields have short names:
+//
+//	heartbeat      the time of the owner's last write
+//	listed, lease  attention_at, locked_until
+//	code           reason_code
+//	own, new       the stored owner, a new owner
+//	ops            an operator has replaced the owner, so late reports are rejected
+//
+// The tables assume a window of 7 days, a lease of 1 minute, a MaxClockSkew of 5 seconds, 3 attempts, and a provider
+// that remembers a key for 1 hour.
 type cell struct {
 	events string // names of events or of groups of them
 	want   string

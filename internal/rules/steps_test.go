@@ -54,7 +54,7 @@ func TestRulesForSteps(t *testing.T) {
 		for _, c := range topic.cases {
 			d := limits.Apply(&c.rec, c.event, noon)
 			if got := formatStepDecision(c.rec, d); got != c.want {
-				t.Errorf("%s:\n got %s\nwant %s", c.rule, got, c.want)
+				t.Errorf("%s: %s:\n got %s\nwant %s", topic.name, c.rule, got, c.want)
 			}
 			for _, wrong := range endViolations(limits, c.rec, c.event, d, noon) {
 				t.Errorf("%s: %s", c.rule, wrong)

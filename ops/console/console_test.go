@@ -18,7 +18,20 @@ import (
 	"github.com/claimonce/claimonce/ops/console"
 )
 
-// "Rule N" in these tests refers to the list in docs/adr/0030-a-server-rendered-console.md.
+// "Rule N" in these tests refers to this list. A tired operator decides about money here, so a page never:
+//
+//  1. scans or counts the table on load;
+//  2. receives dead letters on load;
+//  3. polls the store for each open tab;
+//  4. changes anything on GET;
+//  5. acts on a row that the operator has not seen, or that has changed since;
+//  6. offers "all that match";
+//  7. shows a message's body or a result without a click, a right and an audit entry;
+//  8. replaces itself while something is selected or typed;
+//  9. hides the age of its data;
+//  10. says "nothing needs you" when it could not look;
+//  11. loads anything from another host;
+//  12. puts a key into a path.
 
 type testEnv = consoletest.Harness
 

@@ -42,6 +42,7 @@ func reasons(codes ...string) string {
 }
 
 // The report's five lists, the record's own reason first, and others that could be confused with them.
+// Reported elsewhere: all cancelled transactions were treated alike. https://github.com/eng-floe/floecat/pull/257
 func TestDDB13_EveryReasonIsToldApart(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

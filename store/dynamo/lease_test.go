@@ -113,6 +113,8 @@ func effectByLostOwner(o dedupe.Transition) bool {
 
 // The holder runs 30 s with a lease of 8 s renewed every 2 s; the contender, whose clock is 10 s ahead, tries every
 // second.
+// Reported elsewhere: a worker with a fast clock took over a healthy lease.
+// https://github.com/johanhaleby/occurrent/issues/659
 func TestDDB07_AFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -185,6 +187,8 @@ func contend(t *testing.T, holder, contender *dedupe.Client) (taken bool) {
 }
 
 // The holder is killed; each claim after that is the first thing that a new process does.
+// Reported elsewhere: each new process watched a dead lock for a whole lease.
+// https://github.com/cirello-io/dynamolock/issues/778
 func TestDDB08_ANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -237,6 +241,7 @@ func ofRenewals(c awstest.Call) bool {
 	return strings.Contains(string(c.Body), ":revision") && strings.Contains(string(c.Body), "in_progress")
 }
 
+// Reported elsewhere: a heartbeat that failed once was never sent again. https://github.com/apache/iceberg/pull/2034
 func TestDDB10_RenewalsGoOnAfterErrors(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -44,6 +44,7 @@ func TestDDB01_TheStoreShowsTheCallerItsOwnRevision(t *testing.T) {
 	})
 }
 
+// Reported elsewhere: an expiry in milliseconds lay 50,000 years ahead. https://github.com/gchq/sleeper/issues/450
 func TestDDB05_StoredExpiryIsTheWindowInSeconds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -65,6 +66,8 @@ func TestDDB05_StoredExpiryIsTheWindowInSeconds(t *testing.T) {
 	})
 }
 
+// Reported elsewhere: an eventually consistent read missed a new record.
+// https://github.com/govuk-one-login/authentication-api/pull/5565
 func TestDDB17_StaleReadsNeverHideTheWinner(t *testing.T) {
 	t.Parallel()
 	for name, brings := range map[string]bool{"the rejection brings the item": true, "it does not": false} {

@@ -10,7 +10,7 @@ import (
 func TestEmulatorsWarningsAreKnownToCI(t *testing.T) {
 	t.Parallel()
 	warnings := regexp.MustCompile("(?m)^\\| (\\w+) \\| .+ \\| (`.+`) \\|$").
-		FindAllStringSubmatch(read(t, "../docs/emulators.md"), -1)
+		FindAllStringSubmatch(read(t, "../README.md"), -1)
 	if len(warnings) == 0 {
 		t.Fatal("got no warning that names a check, want some")
 	}

@@ -122,6 +122,8 @@ func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 
 // SQS-11: a job of seven minutes whose key is sent again after six, when the queue no longer recognizes even the same
 // deduplication id. Two workers; the key alone keeps the second from running.
+// Reported elsewhere: a seven-minute job outlasted FIFO's five-minute deduplication.
+// https://github.com/aws-powertools/powertools-lambda-python/issues/2023
 func TestSQS11_FIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for name, second := range map[string]struct{ group, id string }{
@@ -167,6 +169,8 @@ func TestSQS11_FIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 
 // SQS-12: a head that fails permanently stands in the way of its own group only, for as long as its attempts last, and
 // that shows.
+// Reported elsewhere: a poison message blocked its FIFO group for 90 minutes.
+// https://github.com/RobotLocomotion/drake/issues/11192
 func TestSQS12_FIFOPoisonStopsItsGroupForABoundedTime(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, r *harness) {
 		r.Config.Dedupe.MaxAttempts, r.Config.Backoff, r.Config.MaxBackoff = 3, 20*time.Second, 20*time.Second
@@ -212,6 +216,8 @@ func TestSQS12_FIFOPoisonStopsItsGroupForABoundedTime(t *testing.T) {
 }
 
 // SQS-21: one batch; what is behind the failed message of its group goes back, the other group goes on.
+// Reported elsewhere: messages overtook a failed one in their FIFO group.
+// https://github.com/aws-powertools/powertools-lambda-java/issues/1140
 func TestSQS21_FIFOBatchStopsTheFailedGroupOnly(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 4

@@ -102,6 +102,8 @@ func (k *topic) wantCommitted(offset int64) {
 // KAF-01: a partition moves to another worker while its fourth record runs, for longer than the rebalance waits, and
 // those behind it are done. The last commit's metadata lets the new owner skip those. Without it the new owner gets
 // all from the fourth on again. Either way it runs none of them.
+// Reported elsewhere: after a rebalance, finished records behind a slow one ran again.
+// https://github.com/RTBHOUSE/kafka-workers/issues/19
 func TestKAF01_RebalanceBehindARecordThatRuns(t *testing.T) {
 	t.Run("with metadata", func(t *testing.T) { rebalanceBehindARecord(t, func(*topic) {}, 1) })
 	t.Run("without metadata", func(t *testing.T) { rebalanceBehindARecord(t, (*topic).dropMetadata, 4) })

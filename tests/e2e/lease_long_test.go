@@ -124,6 +124,8 @@ func TestLIF18_StalledWorkerWakesAfterAReconciliation(t *testing.T) {
 // DDB-20 with a reconciler: a worker's first attempt wakes after the same worker has claimed the operation again. Its
 // writes are rejected, because its token is stale. The second attempt is unaffected, and the provider is not asked
 // about it.
+// Reported elsewhere: the worker's name served as owner token, so a stalled attempt passed for its successor.
+// https://github.com/aegra/aegra/pull/547
 func TestDDB20_StalledAttemptOfTheSameWorker(t *testing.T) {
 	for name, wakes := range wakings() {
 		t.Run(name, func(t *testing.T) {

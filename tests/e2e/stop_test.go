@@ -103,6 +103,8 @@ func TestStopDoesNotWaitToExtendADeletedMessage(t *testing.T) {
 
 // LIF-11: the worker stops mid-handler on a queue that allows one receive. Given time, the handler finishes. Otherwise
 // the worker dead-letters the message and lists its record, and a redrive runs it.
+// Reported elsewhere: each deploy killed running jobs and dead-lettered their messages.
+// https://github.com/cashapp/misk/pull/3892
 func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
 	for grace, runs := range map[time.Duration]int{10 * time.Second: 1, time.Second: 2} {
 		t.Run(grace.String(), func(t *testing.T) {
@@ -136,6 +138,8 @@ func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
 
 // LIF-10: the queue responds to a long poll with ten messages 200 ms after the stop. They are given back at once,
 // whatever the visibility, so that another worker has them within seconds, and no record is left behind.
+// Reported elsewhere: a long poll returned after shutdown, and its messages stayed hidden.
+// https://github.com/ruby-shoryuken/shoryuken/issues/677
 func TestLIF10_PollThatReturnsAfterTheStop(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.access.VisibilityTimeout = 10 * time.Minute
@@ -169,6 +173,8 @@ func TestLIF10_PollThatReturnsAfterTheStop(t *testing.T) {
 
 // LIF-12: twenty handlers that a shutdown cancels are no failures, with one attempt allowed, in each mode in which
 // nothing says that there was an effect: the next worker runs and completes all of them.
+// Reported elsewhere: handlers that a shutdown cancelled counted as failed.
+// https://github.com/dapr/components-contrib/issues/4281
 func TestLIF12_ShutdownIsNoFailureInTheCloud(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for _, mode := range []store.RecoveryMode{store.Rerun, store.RerunUnlessStarted} {

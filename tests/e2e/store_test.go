@@ -25,6 +25,8 @@ import (
 )
 
 // DDB-01: the claim's put is applied and its response lost; the SDK's own repeat fails its condition against it.
+// Reported elsewhere: a retried conditional write collided with its own first try.
+// https://github.com/aws/aws-sdk-java/issues/2667
 func TestDDB01_LostResponseOfTheClaim(t *testing.T) {
 	for _, lost := range []int{1, 2, 3, 5} { // by the SDK's repeats, the engine's, and both
 		t.Run(fmt.Sprint(lost, " lost"), func(t *testing.T) {
@@ -50,6 +52,8 @@ func TestDDB01_LostResponseOfTheClaim(t *testing.T) {
 
 // DDB-04: an expired item that TTL has not deleted does not count: it is replaced in one write, by one of two
 // contenders.
+// Reported elsewhere: TTL ran late, so expired items were still found.
+// https://github.com/pallets-eco/flask-session/issues/240
 func TestDDB04_ExpiredItemStillThere(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		day := 24 * time.Hour
@@ -142,6 +146,8 @@ func TestDDB05_ForeignExpiryHoldsUpItsOwnKeyOnly(t *testing.T) {
 
 // DDB-19: each operation has a partition key of its own; three of ten claims are throttled beyond the SDK's own
 // repeats.
+// Reported elsewhere: all operations had one partition key, which throttled.
+// https://github.com/aws-powertools/powertools-lambda-typescript/issues/3781
 func TestDDB19_ThrottledTable(t *testing.T) {
 	basetest.SkipIfShort(t)
 	inCloud(t, func(t *testing.T, h *harness) {
@@ -178,6 +184,8 @@ func TestDDB19_ThrottledTable(t *testing.T) {
 }
 
 // DDB-22: the table is missing at the start: Run names it and the region, and receives nothing.
+// Reported elsewhere: a missing table was ignored, and everything ran without protection.
+// https://github.com/useautumn/autumn/pull/2551
 func TestDDB22_NoTableAtTheStart(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.dropTable()

@@ -20,6 +20,7 @@ import (
 
 // OPS-07: outcomes are remembered for 15 minutes, but a message can come back for 4 days, and from the dead-letter
 // queue for 14: the worker does not start, and says why.
+// Reported elsewhere: records expired before the last duplicate arrived. https://github.com/hookdeck/outpost/issues/539
 func TestOPS07_ShortWindowIsRejected(t *testing.T) {
 	for name, c := range map[string]struct {
 		dead string // retention of the dead-letter queue in seconds

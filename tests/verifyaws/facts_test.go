@@ -36,7 +36,7 @@ func TestEveryFactHoldsOnAwstest(t *testing.T) {
 type row struct{ id, says, relied, claimed, check string }
 
 const (
-	factsPage      = "../docs/aws-facts.md"
+	factsPage      = "README.md"
 	recordsHeading = "\n## Records from AWS\n"
 )
 

@@ -1,4 +1,4 @@
-# SIGKILL for a worker at each point of tests/docs/killpoints.md, and for its store.
+# SIGKILL for a worker at each point of its flow, and for its store.
 # shellcheck shell=bash
 
 faults_kill() {

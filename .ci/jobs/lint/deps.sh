@@ -1,5 +1,5 @@
 # Users compile only what they import, and keep their own versions of other libraries.
-# See docs/adr/0002-modules.md.
+# See "Modules" in docs/architecture.md.
 # shellcheck shell=bash
 
 OWN=github.com/claimonce/claimonce

@@ -18,7 +18,6 @@ lint_repo() {
   check '.ci/run and the workflows run every job' jobs_listed
   check 'relative links in Markdown lead somewhere' python3 .ci/lib/links.py
   check 'nothing tells users to download the unregistered module path' no_download
-  check 'every decision record is listed' decisions_listed
   check 'the compose file starts the versions that CI runs' compose_versions
   check "SEC-08: only LocalStack's image gets its token" compose_token
   if check 'install check-jsonschema' need_venv check-jsonschema; then
@@ -100,11 +99,4 @@ jobs_listed() {
   diff <(basename -a .ci/jobs/* | sort) <(printf '%s\n' "${GATE[@]}" "${NIGHTLY[@]}" | sort)
   tr -d , <.github/workflows/gate.yml | grep -F "job: [${GATE[*]}]"
   tr -d , <.github/workflows/nightly.yml | grep -F "job: [${GATE[*]} ${NIGHTLY[*]}]"
-}
-
-decisions_listed() {
-  local file
-  for file in docs/adr/0*.md; do
-    grep -qF "(${file##*/})" docs/adr/README.md || { printf 'not in docs/adr/README.md: %s\n' "$file" && return 1; }
-  done
 }

@@ -99,7 +99,7 @@ user_builds() {
   go build -o worker .
 }
 
-# The library's own go.mod lists kfake, porcupine and go-cmp, so the graph names them (docs/adr/0002-modules.md).
+# The library's own go.mod lists kfake, porcupine and go-cmp, so the graph names them.
 user_gets_no_tools() {
   local graph
   graph=$(go mod graph | cut -d ' ' -f 2 | sort -u)

@@ -11,6 +11,8 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
+// Reported elsewhere: field order changed the hash.
+// https://github.com/aws-powertools/powertools-lambda-python/issues/638
 func TestFPR01_MemberOrder(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
@@ -22,6 +24,7 @@ func TestFPR01_MemberOrder(t *testing.T) {
 	wantDistinct(t, d, `{"a":[1,2]}`, `{"a":[2,1]}`, `{"a":{"b":1},"c":2}`, `{"a":{"b":1,"c":2}}`)
 }
 
+// Reported elsewhere: integers above 2^53 collided. https://github.com/cyberphone/json-canonicalization/issues/20
 func TestFPR03_IntegersBeyondFloat64(t *testing.T) {
 	t.Parallel()
 	wantDistinct(t, newDigester(t, fingerprint.Config{}),
@@ -33,6 +36,7 @@ func TestFPR03_IntegersBeyondFloat64(t *testing.T) {
 	)
 }
 
+// Reported elsewhere: 1, 1.0 and 1e0 were three requests. https://github.com/circe/circe/issues/187
 func TestFPR04_SpellingsOfOneNumber(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
@@ -68,6 +72,7 @@ func TestFPR04_HugeExponentsCostNothing(t *testing.T) {
 	wantEqual(t, d, "1", "0."+strings.Repeat("0", 4999)+"1e5000", "1"+strings.Repeat("0", 5000)+"e-5000")
 }
 
+// Reported elsewhere: parsers disagreed about a repeated field. https://github.com/golang/go/issues/48298
 func TestFPR06_DuplicateMembers(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
@@ -90,6 +95,7 @@ func TestFPR06_DuplicateMembers(t *testing.T) {
 	wantRejected(t, selected, `{"t":1,"a":3,"t":2}`, `{"a":1,"a":2}`)
 }
 
+// Reported elsewhere: replacing invalid UTF-8 made different bodies collide. https://github.com/golang/go/issues/58511
 func TestFPR08_InvalidUTF8(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
@@ -102,6 +108,8 @@ func TestFPR08_InvalidUTF8(t *testing.T) {
 	wantDistinctBodies(t, d, "{\"n\":\"\xff\"}", "{\"n\":\"\xfe\"}", `{"n":"�"}`)
 }
 
+// Reported elsewhere: Unicode normalization made different strings collide.
+// https://github.com/agentrust-io/agent-manifest/pull/404
 func TestFPR10_NoUnicodeNormalisation(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
@@ -115,6 +123,7 @@ func TestFPR10_NoUnicodeNormalisation(t *testing.T) {
 	wantDistinct(t, d, `"a"`, "\"\ufeffa\"", "\"\u2028a\"", "\"\u2029a\"")
 }
 
+// Reported elsewhere: Go's escaping of <, > and & changed the hash. https://github.com/elastic/cloud-on-k8s/pull/3977
 func TestFPR11_EscapedAndLiteralSpellings(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
@@ -212,6 +221,7 @@ func TestFPR19_CorrectedPayloadIsAnotherRequest(t *testing.T) {
 		`{"iban":"DE00","amount":5,"note":null}`, `{"iban":"DE00","amount":"5"}`)
 }
 
+// Reported elsewhere: data after the first JSON value was ignored. https://github.com/soulteary/ssh-config/pull/70
 func TestFPR20_TrailingDataAndOtherFormats(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})

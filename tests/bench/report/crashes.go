@@ -12,12 +12,9 @@ import (
 // the refunds of one consumer program (a contender) whose workers were killed.
 type CrashComparison []crash.TrialResult
 
-// UpdatePage updates the tables of crashes in a folder's benchmarks.md.
+// UpdatePage updates the summary of crashes in a folder's benchmarks.md.
 func (c CrashComparison) UpdatePage(folder string) error {
-	return replaceMarkdownBlocks(folder, map[string]string{
-		"crashes":      c.summaryTable(),
-		"crash counts": c.outcomeCountTables(),
-	})
+	return replaceMarkdownBlocks(folder, map[string]string{"crashes": c.summaryTable()})
 }
 
 // String returns all tables.

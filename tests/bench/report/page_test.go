@@ -115,7 +115,7 @@ func TestAPartRenewsOnlyItsOwnBlocks(t *testing.T) {
 		blocks []string
 		write  func(folder string) error
 	}{
-		{[]string{"crashes", "crash counts"}, crashes().UpdatePage},
+		{[]string{"crashes"}, crashes().UpdatePage},
 		{[]string{"scaling"}, report.Scaling{Machine: "a machine"}.UpdatePage},
 		{[]string{"postgres"}, func(folder string) error { return report.UpdatePostgres(folder, "tables\n") }},
 		{[]string{"sqs", "ratios"}, func(folder string) error {

@@ -1,6 +1,9 @@
-// Package killtest kills workers with SIGKILL at each numbered point of their flow, restarts them, and counts effects.
+// Package killtest kills workers with SIGKILL at each point of their flow, restarts them, and counts the payments in
+// the journal of a separate provider process.
 //
-// A table here lists the expected outcomes, and tests/docs/killpoints.md is generated from it. The workers are the
-// program in the folder subject and two examples, run as processes. The evidence is the journal of a separate payment
-// provider process. Run go test -tags integration.
+// Package killpoint lists the 15 points, and table_test.go has the expected outcome for each point, recovery and kind
+// of provider. Where an operator must decide, the test looks the step up at the provider and resolves it. The workers
+// are the program in the folder subject, and two examples.
+//
+//	bash .ci/run faults/kill
 package killtest

@@ -34,7 +34,7 @@ const (
 	declinedNo  = "The reconciler voids the key. The provider declines the rerun"
 	doubtful    = "An earlier request may still pay, so the declined rerun goes to an operator"
 	tooLateOnce = "The reconciler asks too early, and the step reruns. The provider recognizes the late request"
-	tooLatePaid = "The reconciler asks too early, and the step reruns. **Both requests pay**: " +
+	tooLatePaid = "The reconciler asks too early, and the step reruns. Both requests pay: " +
 		"raise the maximum latency"
 	tooLateVoid    = "The reconciler voids the key, and the step reruns. The provider rejects the late request"
 	lookupTwice    = "Another reconciler asks after the lease, with the same result"
@@ -211,7 +211,7 @@ const (
 	tooLate                  // the request comes after the reconciler has asked
 )
 
-// String is how the row is named, and what the page says.
+// String is how the row is named.
 func (f fault) String() string { return [...]string{"none", "timeout", "late", "too-late"}[f] }
 
 // word is what makes the provider fail so.
@@ -250,23 +250,6 @@ func (r row) at(words string) string {
 		return r.point.String()
 	}
 	return r.point.String() + words + strconv.Itoa(r.step)
-}
-
-// where is the row's event, for the document.
-func (r row) where() string {
-	switch {
-	case r.fault == timeout:
-		return "nowhere: the payment is made, and its response comes after the client's time-out"
-	case r.fault == late:
-		return "nowhere: the request arrives and pays after the client's time-out, within the maximum latency"
-	case r.fault == tooLate:
-		return "nowhere: the request arrives after the reconciler has asked"
-	case r.then.point != 0:
-		return fmt.Sprintf("%v, after a kill at %s", r.then.point, r.at(" of step "))
-	case r.declines:
-		return r.point.String() + ", the payment declined"
-	}
-	return r.at(" of step ")
 }
 
 // String names the row's test.
@@ -400,22 +383,4 @@ func (w worker) interrupts(k kill) (step int, done bool) {
 		return w.steps, w.steps > 0
 	}
 	return 0, false
-}
-
-// heading is the worker's heading on the page.
-func (w worker) heading() string {
-	name := "`" + string(w.recovery) + "`"
-	if w.recovery == mixed {
-		name = "`Lookup` with `SameKey` for the hold"
-	}
-	if w.name == call {
-		return fmt.Sprintf("%s, a `Call`, provider: %s", name, w.kind)
-	}
-	if w.kind == "" {
-		return name + ", with the effect in the completion's transaction"
-	}
-	if w.name == "refund" {
-		name += ", with a row in the application's table"
-	}
-	return fmt.Sprintf("%s, %s, provider: %s", name, [...]string{1: "one step", 2: "two steps"}[w.steps], w.kind)
 }

@@ -8,6 +8,9 @@
 // the attempt's outcome) may come late.
 // In return, the number of attempts, crashes and timeouts has no bound.
 //
+// The rules cannot prevent a few repeats, such as one after a handler has lost its steps. The searches avoid those, and
+// TestAcceptedRisksRepeatAnEffect finds each one.
+//
 // Read version.go first, then search.go (the state and the invariants), worker.go (an attempt), resolve.go (reconcilers
 // and operators) and provider.go. record.go keeps the set of records finite.
 package rollingdeploy

@@ -3,6 +3,11 @@
 //
 // It runs the real engine, rules, reconciler, admin.Client, redrive preview, dedupe.StatusOf and admin.FindPaid.
 // The provider, the customer and the operators are models. Events don't overlap: package modelcheck covers races.
+// There is no expiry, deploy or second restore, and the provider's statement is up to date.
+//
+// No record can enforce some of the runbooks' rules, such as "ask the provider before you allow a retry", so the
+// searches assume them. mutants_test.go drops each rule, and adds each shortcut that the commands refuse to offer. The
+// search must then find a second payment or a false record.
 //
 // Read scenario.go first (the bounds), then invariant.go, state.go and search.go. The events are in worker.go,
 // provider.go, operator.go, bulk.go and restore.go. system.go connects them to the real code.

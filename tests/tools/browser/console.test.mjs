@@ -1,4 +1,4 @@
-// The console, on the incident that examples/oncall stages. "Rule N" refers to ADR 30.
+// The console, on the incident that examples/oncall stages. "Rule N" refers to ops/console/console_test.go.
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
 import { launch, open, screenshot, start } from './harness.mjs';

@@ -14,24 +14,24 @@ const phone = { width: 375, height: 720 };
 
 // Each query must find its page among the first three results.
 const searches = {
-  'quick start': 'overview',
+  'quick start': '',
   'background job': 'jobs',
   'refund': 'refunds',
   'payout': 'payouts',
   'LocalStack': 'localstack',
   'idempotency key': 'keys',
   'exponential backoff': 'retries',
-  'dead-letter queue': 'dead-letters',
-  'DLQ': 'dead-letters',
-  'concurrency': 'concurrency',
-  'rate limit': 'concurrency',
-  'graceful shutdown': 'graceful-shutdown',
+  'dead-letter queue': 'retries',
+  'DLQ': 'retries',
+  'concurrency': 'workers',
+  'rate limit': 'workers',
+  'graceful shutdown': 'workers',
   'testing': 'testing',
   'logging': 'observability',
   'metrics': 'observability',
   'configuration': 'configuration',
-  'troubleshooting': 'troubleshooting',
-  'transactional outbox': 'producer',
+  'troubleshooting': 'runbooks',
+  'transactional outbox': 'outbox',
 };
 
 // serve publishes a folder below a path, as GitHub Pages does, and returns its URL.
@@ -66,8 +66,7 @@ async function visit(t, browser, url, options) {
 }
 
 function markdownOf(name) {
-  const file = { '': 'docs/README.md', overview: 'README.md' }[name] ?? `docs/${name}.md`;
-  return readFileSync(join(root, file), 'utf8');
+  return readFileSync(join(root, name ? `docs/${name}.md` : 'README.md'), 'utf8');
 }
 
 // checkDiagrams waits for each diagram. The theme replaces a pre with a div only after Mermaid has drawn it.
@@ -104,7 +103,7 @@ test('documentation site', async (t) => {
   const urlOf = (name) => (name ? `${site}${name}/` : site);
 
   for (const [query, name] of Object.entries(searches)) {
-    await t.test(`a search for "${query}" finds ${name}`, async (t) => {
+    await t.test(`a search for "${query}" finds /${name}`, async (t) => {
       const page = await visit(t, browser, site, { viewport: desktop });
       const input = page.getByRole('combobox', { name: 'Search', includeHidden: true });
       await input.waitFor({ state: 'attached' });
@@ -112,7 +111,7 @@ test('documentation site', async (t) => {
       await input.fill(query);
       await page.getByRole('option').first().waitFor();
       const top = await page.getByRole('option').evaluateAll((links) => links.slice(0, 3).map((a) => a.href));
-      assert.ok(top.some((url) => url.startsWith(urlOf(name))), `got ${top.join(', ')}, want ${name}`);
+      assert.ok(top.some((url) => url.split(/[?#]/)[0] === urlOf(name)), `got ${top.join(', ')}, want ${name}`);
     });
   }
 
@@ -128,10 +127,11 @@ test('documentation site', async (t) => {
   }
 
   for (const [viewport, colorScheme] of [[desktop, 'light'], [desktop, 'dark'], [phone, 'light']]) {
-    await t.test(`the home page leads to the guides at ${viewport.width} pixels, ${colorScheme}`, async (t) => {
+    await t.test(`the home page has code and guides at ${viewport.width} pixels, ${colorScheme}`, async (t) => {
       const page = await visit(t, browser, site, { viewport, colorScheme, isMobile: viewport === phone });
+      assert.match(await page.locator('article pre').first().innerText(), /consumer\.Run/);
       await screenshot(page, `site-home-${viewport.width}-${colorScheme}`);
-      for (const name of ['overview', 'jobs', 'how-it-works']) {
+      for (const name of ['jobs', 'refunds', 'how-it-works']) {
         await page.locator(`article a[href^="${name}/"]`).first().click();
         await page.waitForURL((url) => url.href.startsWith(urlOf(name)));
         await checkDiagrams(page, markdownOf(name));

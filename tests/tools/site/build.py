@@ -52,7 +52,7 @@ class Site:
         config = yaml.load(CONFIG.read_bytes(), yaml.BaseLoader)
 
         # This maps a path in the repository to its path on the site.
-        self.published = {"README.md": "overview.md"}
+        self.published = {"README.md": "index.md"}
         excluded = [CONFIG.name, ".*", *config["extra"]["repository_only"]]
         for file in sorted(Path("docs").rglob("*")):
             name = file.relative_to("docs").as_posix()

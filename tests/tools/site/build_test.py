@@ -11,7 +11,7 @@ from pathlib import Path
 import build
 
 REPO = "https://example.com/repo"
-NAV = "nav: [README.md, overview.md, jobs.md]\n\n"
+NAV = "nav: [index.md, keys.md, jobs.md]\n\n"
 
 
 class BuildTest(unittest.TestCase):
@@ -21,9 +21,9 @@ class BuildTest(unittest.TestCase):
         files = {
             build.CONFIG: re.sub(r"(?ms)^nav:.*?\n\n", NAV, build.CONFIG.read_text(encoding="utf-8")),
             "README.md": "# Front\n\n## Quick start\n\n[jobs](docs/jobs.md)\n",
-            "docs/README.md": "# Home\n",
+            "docs/keys.md": "# Keys\n",
             "docs/jobs.md": "# Jobs\n\n## `redrive --all` & max_age\n",
-            "docs/adr/0001.md": "# Decision\n",
+            "docs/design.md": "# Decision\n",
             "store/doc.go": "",
             **{f"mermaid/{name}": "" for name in build.MERMAID_FILES},
             **changes,
@@ -38,27 +38,27 @@ class BuildTest(unittest.TestCase):
 
     def test_links_lead_to_the_site_or_the_repository(self):
         links = {
-            "../README.md#quick-start": "overview/#quick-start",
-            "jobs.md#redrive---all--max_age": "jobs/#redrive---all--max_age",
+            "../README.md#quick-start": "../#quick-start",
+            "jobs.md#redrive---all--max_age": "../jobs/#redrive---all--max_age",
             "../store": f"{REPO}/tree/main/store",
             "../store/doc.go": f"{REPO}/blob/main/store/doc.go",
-            "adr/0001.md#decision": f"{REPO}/blob/main/docs/adr/0001.md#decision",
+            "design.md#decision": f"{REPO}/blob/main/docs/design.md#decision",
         }
-        page = "# Home\n\n```go\nDo[T](ctx)\n```\n\n`Do[T](ctx)` " + " ".join(f"[`a`]({link})" for link in links)
-        result = self.build({"docs/README.md": page})
+        page = "# Keys\n\n```go\nDo[T](ctx)\n```\n\n`Do[T](ctx)` " + " ".join(f"[`a`]({link})" for link in links)
+        result = self.build({"docs/keys.md": page})
         self.assertEqual(result.returncode, 0, result.stderr)
-        html = (self.root / "out/index.html").read_text(encoding="utf-8")
+        html = (self.root / "out/keys/index.html").read_text(encoding="utf-8")
         for want in links.values():
             self.assertIn(f'href="{want}"', html)
-        self.assertFalse((self.root / "out/adr").exists())
+        self.assertFalse((self.root / "out/design").exists())
 
     def test_mistakes_fail_the_build(self):
         for changes, want in [
-            ({"docs/README.md": "[a](gone.md)"}, "no such file"),
-            ({"docs/README.md": "[a]\n\n[a]: ../store/gone.go"}, "no such file"),
-            ({"docs/README.md": "[a](#gone)"}, "anchor does not exist"),
-            ({"docs/README.md": "[a](jobs.md#gone)"}, "anchor does not exist"),
-            ({"docs/README.md": "[a](adr/0001.md#gone)"}, "no such heading"),
+            ({"docs/keys.md": "[a](gone.md)"}, "no such file"),
+            ({"docs/keys.md": "[a]\n\n[a]: ../store/gone.go"}, "no such file"),
+            ({"docs/keys.md": "[a](#gone)"}, "anchor does not exist"),
+            ({"docs/keys.md": "[a](jobs.md#gone)"}, "anchor does not exist"),
+            ({"docs/keys.md": "[a](design.md#gone)"}, "no such heading"),
             ({"docs/new.md": "# New"}, "add new.md to nav"),
             ({"docs/jobs.md": None, "README.md": "# Front"}, "nav lists jobs.md"),
         ]:

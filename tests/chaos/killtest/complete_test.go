@@ -1,0 +1,37 @@
+package killtest_test
+
+import (
+	"testing"
+
+	"github.com/claimonce/claimonce/internal/testkit/fakebank"
+	"github.com/claimonce/claimonce/internal/testkit/killpoint"
+)
+
+// The table has every point and every fault. A step takes effect twice only at a plain provider, and only under
+// AtLeastOnce or if the maximum latency was too short.
+func TestTable(t *testing.T) {
+	t.Parallel()
+	points, faults, names := map[killpoint.Point]bool{}, map[fault]bool{}, map[string]bool{}
+	for _, r := range table() {
+		points[r.point], points[r.then.point], faults[r.fault] = true, true, true
+		if names[r.String()] {
+			t.Errorf("two rows are named %v", r)
+		}
+		names[r.String()] = true
+		twice := r.kind == fakebank.IgnoresKeys && (r.recovery == atLeastOnce || r.fault == tooLate)
+		want := map[bool]int{true: 0, false: 1}[r.declines]
+		if (r.effect != want || r.holds != r.steps/2) && !twice {
+			t.Errorf("%v: %d holds and %d effects", r, r.holds, r.effect)
+		}
+	}
+	for _, p := range killpoint.All() {
+		if !points[p] {
+			t.Errorf("no row kills at %v", p)
+		}
+	}
+	for _, f := range []fault{timeout, late, tooLate} {
+		if !faults[f] {
+			t.Errorf("no row has the fault %v", f)
+		}
+	}
+}
