@@ -244,12 +244,12 @@ func (r row) env(k kill) string {
 	return k.point.String() + ":" + strconv.Itoa(n)
 }
 
-// at names the first kill, with the given words before its step's number.
-func (r row) at(words string) string {
+// at names the first kill.
+func (r row) at() string {
 	if r.steps < 2 || r.step == 0 {
 		return r.point.String()
 	}
-	return r.point.String() + words + strconv.Itoa(r.step)
+	return r.point.String() + "-" + strconv.Itoa(r.step)
 }
 
 // String names the row's test.
@@ -259,11 +259,11 @@ func (r row) String() string {
 	case r.fault != 0:
 		return name + r.fault.String()
 	case r.then.point != 0:
-		return name + r.at("-") + "-then-" + r.then.point.String()
+		return name + r.at() + "-then-" + r.then.point.String()
 	case r.declines:
 		name += "declined-"
 	}
-	return name + r.at("-")
+	return name + r.at()
 }
 
 // A worker is one handler with one recovery and one kind of provider.
