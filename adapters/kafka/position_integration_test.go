@@ -28,7 +28,7 @@ func TestServerTransactionsLeaveNoLag(t *testing.T) {
 }
 
 // A partition's next owner fetches everything from the oldest open record on, before it sees new work.
-// The test logs how long that takes. docs/kafka.md has the result.
+// The test logs how long that takes.
 //
 //nolint:paralleltest // Its load would end the short sessions of the other tests.
 func TestServerRebalanceBehindAMillionFinishedRecords(t *testing.T) {

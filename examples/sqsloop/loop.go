@@ -32,7 +32,7 @@ type loop struct {
 	queue, deadLetters string // URLs
 	dedupe             *dedupe.Client
 	refunds            refundTable
-	pay                func(ctx context.Context, providerKey string, r refund) (string, error)
+	pay                func(ctx context.Context, downstreamKey string, r refund) (string, error)
 	log                *slog.Logger
 }
 

@@ -56,12 +56,12 @@ func run(args []string) error {
 	return nil
 }
 
-// callRefundProvider stands for the call to your provider. Send providerKey as the provider's idempotency key.
+// callRefundProvider stands for the call to your provider. Send downstreamKey as the provider's idempotency key.
 //
 // Return dedupe.Permanent(err) if the provider declines, and dedupe.NotCommitted(err) if it surely did nothing.
 // Make one request, with ctx. The step then stops an HTTP client that would repeat it.
 // Any other error, such as a timeout, marks the refund unknown. It then waits for an operator.
-func callRefundProvider(_ context.Context, providerKey string, r refund) (string, error) {
+func callRefundProvider(_ context.Context, downstreamKey string, r refund) (string, error) {
 	fmt.Printf("paying back %d cents of %q\n", r.Cents, r.Charge)
-	return "re_" + providerKey, nil
+	return "re_" + downstreamKey, nil
 }

@@ -45,7 +45,7 @@ func (l *loop) refund(ctx context.Context, m types.Message) (dedupe.Reply[string
 		dedupe.CreatedAt(created), dedupe.MessageID(aws.ToString(m.MessageId)))
 }
 
-// payOnce pays, and keeps the idempotency key, the provider's key and the refund's id in your own table.
+// payOnce pays, and keeps the idempotency key, the downstream key and the refund's id in your own table.
 //
 // dedupe.Step records the provider's call, so that a later attempt gets its id and does not pay again. It also watches
 // the HTTP requests made with stepCtx, to stop a hidden retry. All other calls use ctx.
@@ -59,7 +59,7 @@ func (l *loop) payOnce(ctx context.Context, op *dedupe.Operation, r refund) (str
 			return old, nil
 		}
 		// Only the provider's request may use the step's context, because Step counts those requests.
-		if err := l.refunds.saveProviderKey(ctx, op.Key().ID, key); err != nil {
+		if err := l.refunds.saveDownstreamKey(ctx, op.Key().ID, key); err != nil {
 			return "", dedupe.NotCommitted(err)
 		}
 		return l.pay(stepCtx, key, r)

@@ -9,7 +9,7 @@ import (
 // after claimonce's record has expired. Each write must be safe to repeat.
 type refundTable interface {
 	refundID(ctx context.Context, key string) (string, error) // It returns "" if there is none.
-	saveProviderKey(ctx context.Context, key, providerKey string) error
+	saveDownstreamKey(ctx context.Context, key, downstreamKey string) error
 	saveRefundID(ctx context.Context, key, refundID string) error
 }
 
@@ -17,8 +17,8 @@ type refundTable interface {
 type memoryRefundTable struct{ rows sync.Map }
 
 type row struct {
-	providerKey string // An operator can search for it at the provider.
-	refundID    string // It is empty until the provider has paid.
+	downstreamKey string // An operator can search for it at the provider.
+	refundID      string // It is empty until the provider has paid.
 }
 
 func (t *memoryRefundTable) row(key string) row {
@@ -31,12 +31,12 @@ func (t *memoryRefundTable) refundID(_ context.Context, key string) (string, err
 	return t.row(key).refundID, nil
 }
 
-func (t *memoryRefundTable) saveProviderKey(_ context.Context, key, providerKey string) error {
-	t.rows.Store(key, row{providerKey: providerKey})
+func (t *memoryRefundTable) saveDownstreamKey(_ context.Context, key, downstreamKey string) error {
+	t.rows.Store(key, row{downstreamKey: downstreamKey})
 	return nil
 }
 
 func (t *memoryRefundTable) saveRefundID(_ context.Context, key, refundID string) error {
-	t.rows.Store(key, row{providerKey: t.row(key).providerKey, refundID: refundID})
+	t.rows.Store(key, row{downstreamKey: t.row(key).downstreamKey, refundID: refundID})
 	return nil
 }

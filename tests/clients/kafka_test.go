@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 )
 
-// This file runs the loops that docs/own-loop.md shows for sarama and kafka-go.
+// This file runs the loops for sarama and kafka-go that docs/own-loop.md links to.
 
 // mailer stands for that of examples/kafkaloop, whose own tests cover its calls of dedupe.Do.
 type mailer struct {

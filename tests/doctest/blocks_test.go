@@ -2,14 +2,10 @@ package doctest_test
 
 import (
 	"context"
-	"log/slog"
 	"net/http"
-	"time"
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/store"
 )
 
 // This file compiles short blocks that no example has.
@@ -30,42 +26,6 @@ func _(
 		return "", dedupe.Unknown(errFunctionDied)
 	}
 	return dedupe.Step(ctx, op, "refund", pay)
-}
-
-// docs/own-loop.md.
-func _(
-	ctx context.Context, store store.Store, log *slog.Logger, key dedupe.Key, body []byte, created time.Time, id string,
-	refund func(context.Context, *dedupe.Operation) (string, error),
-) error {
-	client, err := dedupe.NewClient(store, dedupe.Config{}) // once, at the start
-	if err != nil {
-		return err
-	}
-
-	reply, err := dedupe.Do(ctx, client, key, body, dedupe.AtMostOnce(), refund,
-		dedupe.CreatedAt(created), dedupe.MessageID(id))
-	if err != nil {
-		log.Warn("refund", "err", err)
-	}
-	switch reply.Action {
-	case dedupe.ActionAck: // Delete the message, or commit its offset.
-	case dedupe.ActionRetry: // Try it again, after reply.RetryAfter at the earliest.
-	case dedupe.ActionDeadLetter: // Copy it to the dead-letter queue. Then delete or commit it.
-	}
-	return nil
-}
-
-// docs/own-loop.md.
-func _(ctx context.Context, store store.Store, recovery dedupe.Recovery) error {
-	client, err := dedupe.NewClient(store, dedupe.Config{ReconcileGroup: "refund-loop"}) // Pass this client to Do too.
-	if err != nil {
-		return err
-	}
-	reconciler, err := reconcile.New(client, "refund", recovery, reconcile.Config{})
-	if err != nil {
-		return err
-	}
-	return reconciler.Run(ctx) // Run this beside your loop.
 }
 
 // docs/security.md.

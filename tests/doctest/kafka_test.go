@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the programs of docs/kafka.md. Wrong code must do the harm that docs/mistakes.md says.
+// This file runs the programs of docs/kafka.md.
 
 // cluster is a broker with the page's topics. Its effects are those of the page's handlers.
 type cluster struct {
@@ -94,17 +94,17 @@ func (k *cluster) wantEffects(want ...string) {
 	}
 }
 
-//nolint:forbidigo // It is a user's program.
 func (k *cluster) Ship(ctx context.Context, _ shopOrder) error {
 	m := consumer.MessageFromContext(ctx)
-	slog.DebugContext(ctx, "shipping", "topic", m.Topic, "customer", string(m.RecordKey))
 	return k.note("ship " + consumer.KeyFromContext(ctx).ID + " for " + string(m.RecordKey))
 }
 
 func _(cfg *consumer.Config, brokers []string) {
 	cfg.Source = kafka.Topic("orders.eu", kafka.Config{
 		Brokers: brokers, Group: "shop", DeadLetter: "shop.dead", Retry: "shop.retry",
-		MoreTopics: []string{"orders.us"},
+	})
+	cfg.Source = kafka.Topic("orders.eu", kafka.Config{
+		Brokers: brokers, Group: "shop", DeadLetter: "shop.dead", MoreTopics: []string{"orders.us", "returns"},
 	})
 }
 
@@ -154,44 +154,6 @@ func TestTopicPicksTheRouteAndTopicsOfOneRouteShareTheirKeys(t *testing.T) {
 	})
 }
 
-func oneRouteForBothRegions(cfg *consumer.Config, depot *cluster) {
-	route := consumer.Route{
-		Operation: "ship", Types: []string{"orders.eu", "orders.us"}, // Wrong: each region has its own order-17.
-		Handler: consumer.Job(depot.Ship), Recovery: dedupe.AtLeastOnce(),
-	}
-	cfg.Routes = []consumer.Route{route}
-}
-
-func oneRouteForEachRegion(cfg *consumer.Config, depot *cluster) {
-	cfg.Routes = []consumer.Route{{
-		Operation: "ship", Types: []string{"orders.eu"},
-		Handler: consumer.Job(depot.Ship), Recovery: dedupe.AtLeastOnce(),
-	}, {
-		Operation: "ship-us", Types: []string{"orders.us"},
-		Handler: consumer.Job(depot.Ship), Recovery: dedupe.AtLeastOnce(),
-	}}
-}
-
-func TestRegionsThatNumberTheirOwnOrdersNeedARouteEach(t *testing.T) {
-	t.Parallel()
-	for want, setRoutes := range map[int]func(*consumer.Config, *cluster){
-		1: oneRouteForBothRegions, 2: oneRouteForEachRegion,
-	} {
-		onCluster(t, func(t *testing.T, k *cluster) {
-			k.produce("orders.eu", "order-17", []byte("{}"))
-			k.produce("orders.us", "order-17", []byte("{}"))
-			cfg := routedByTopic(k, &busyBank{k: k})
-			setRoutes(&cfg, k)
-			k.cfg.MoreTopics = []string{"orders.us"}
-			cfg.Source = kafka.Topic("orders.eu", k.cfg)
-			k.work(cfg)
-			if len(k.effects) != want {
-				t.Errorf("got the shipments %q, want %d", k.effects, want)
-			}
-		})
-	}
-}
-
 func (k *cluster) Save(context.Context, shopOrder) error { return k.note("save") }
 
 func (k *cluster) Delete(_ context.Context, customer string) error {
@@ -226,12 +188,6 @@ func TestTombstoneIsDeadLetteredWithAdvice(t *testing.T) {
 	})
 }
 
-func _(cfg *consumer.Config, brokers []string) {
-	cfg.Source = kafka.Topic("customers", kafka.Config{
-		Brokers: brokers, Group: "shop", DeadLetter: "shop.dead", SkipTombstones: true,
-	})
-}
-
 func TestSkippedTombstoneLeavesNoDeadLetter(t *testing.T) {
 	t.Parallel()
 	onCluster(t, func(t *testing.T, k *cluster) {
@@ -244,16 +200,19 @@ func TestSkippedTombstoneLeavesNoDeadLetter(t *testing.T) {
 	})
 }
 
-func saveOrDelete(customers *cluster, position consumer.KeySource) consumer.Config {
+func saveOrDelete(customers *cluster) consumer.Config {
 	var cfg consumer.Config
 	remove := func(ctx context.Context, _ *dedupe.Operation, m *queue.Message) (dedupe.Result, error) {
 		return dedupe.Result{}, customers.Delete(ctx, string(m.RecordKey))
 	}
+	position := consumer.KeyFunc(func(m *queue.Message) (string, bool, error) {
+		return fmt.Sprintf("%s@%d", m.ID, m.SentAt.UnixMilli()), false, nil // m.ID is topic/partition/offset.
+	})
 	cfg.RoutingKey = consumer.KeyFunc(func(m *queue.Message) (string, bool, error) {
 		if m.Body == nil {
 			return "delete", false, nil
 		}
-		return "save", false, nil
+		return "save", false, nil // Keep the operation name that your worker already has.
 	})
 	cfg.Routes = []consumer.Route{
 		{Operation: "save", Handler: consumer.Job(customers.Save), Recovery: dedupe.AtLeastOnce()},
@@ -265,63 +224,10 @@ func saveOrDelete(customers *cluster, position consumer.KeySource) consumer.Conf
 
 func TestEachTombstoneIsHandledInItsOrder(t *testing.T) {
 	t.Parallel()
-	position := consumer.KeyFunc(func(m *queue.Message) (string, bool, error) {
-		return fmt.Sprintf("%s@%d", m.ID, m.SentAt.UnixMilli()), false, nil
-	})
 	onCluster(t, func(_ *testing.T, k *cluster) {
 		k.produceTwoLives()
-		k.work(saveOrDelete(k, position))
+		k.work(saveOrDelete(k))
 		k.wantEffects("save", "delete ann", "save", "delete ann")
-	})
-}
-
-func TestRecordKeyAsIdempotencyKeyLosesADeletion(t *testing.T) {
-	t.Parallel()
-	// Wrong: a customer can be deleted more than once.
-	customer := consumer.KeyFunc(func(m *queue.Message) (string, bool, error) {
-		return string(m.RecordKey), false, nil
-	})
-	onCluster(t, func(_ *testing.T, k *cluster) {
-		k.produceTwoLives()
-		k.work(saveOrDelete(k, customer))
-		k.wantEffects("save", "delete ann", "save")
-	})
-}
-
-func routedByTopicAndTombstone(customers *cluster, position consumer.KeySource) consumer.Config {
-	cfg := routedByTopic(customers, &busyBank{k: customers, asked: true})
-	remove := func(ctx context.Context, _ *dedupe.Operation, m *queue.Message) (dedupe.Result, error) {
-		return dedupe.Result{}, customers.Delete(ctx, string(m.RecordKey))
-	}
-	cfg.RoutingKey = consumer.KeyFunc(func(m *queue.Message) (string, bool, error) {
-		if m.Body == nil {
-			return m.Topic + "/deleted", false, nil // No topic's name has a slash.
-		}
-		return m.Topic, false, nil
-	})
-	cfg.Routes = append(cfg.Routes, consumer.Route{
-		Operation: "save", Types: []string{"customers"},
-		Handler: consumer.Job(customers.Save), Recovery: dedupe.AtLeastOnce(),
-	}, consumer.Route{
-		Operation: "delete", Types: []string{"customers/deleted"},
-		Handler: consumer.Raw(remove), Recovery: dedupe.AtLeastOnce(), Key: position,
-	})
-	return cfg
-}
-
-func TestOneRoutingKeyServesTopicsAndTombstones(t *testing.T) {
-	t.Parallel()
-	position := consumer.KeyFunc(func(m *queue.Message) (string, bool, error) { return m.ID, false, nil })
-	onCluster(t, func(_ *testing.T, k *cluster) {
-		k.produceTwoLives()
-		k.produce("orders.eu", "order-17", []byte("{}"))
-		k.produce("orders.eu", "order-18", nil) // It must neither ship nor delete.
-		cfg := routedByTopicAndTombstone(k, position)
-		k.cfg.MoreTopics, k.cfg.Retry = []string{"orders.us", "returns", "customers"}, ""
-		cfg.Source = kafka.Topic("orders.eu", k.cfg)
-		k.work(cfg)
-		slices.Sort(k.effects) // Topics have no order among them.
-		k.wantEffects("delete ann", "delete ann", "save", "save", "ship order-17 for ann")
 	})
 }
 

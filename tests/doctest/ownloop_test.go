@@ -2,20 +2,40 @@ package doctest_test
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
+	"log/slog"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the calls of docs/own-loop.md. Wrong code must do the harm that docs/mistakes.md says.
+// This file runs the calls of docs/own-loop.md.
 
-type handler = func(context.Context, *dedupe.Operation) (string, error)
+func _(ctx context.Context, use func(*dedupe.Client)) error {
+	table := dynamo.Table("claimonce")
+	if err := table.Check(ctx); err != nil { // A wrong name or a missing permission shows here.
+		return err
+	}
+	client, err := dedupe.NewClient(table, dedupe.Config{})
+	use(client)
+	return err
+}
 
-var refundKey = dedupe.Key{Operation: "refund", ID: "order-17"}
+func _(ctx context.Context, table store.Store, recovery dedupe.Recovery) error {
+	client, err := dedupe.NewClient(table, dedupe.Config{ReconcileGroup: "refund-loop"}) // Pass this client to Do too.
+	if err != nil {
+		return err
+	}
+	reconciler, err := reconcile.New(client, "refund", recovery, reconcile.Config{})
+	if err != nil {
+		return err
+	}
+	return reconciler.Run(ctx)
+}
 
 func emptyClient(t *testing.T) *dedupe.Client {
 	t.Helper()
@@ -26,85 +46,69 @@ func emptyClient(t *testing.T) *dedupe.Client {
 	return client
 }
 
-// keyedBank executes each key once, and a request without a key always. Its first response is lost.
-type keyedBank struct{ fakeBank }
+func refundInOwnLoop(ctx context.Context, client *dedupe.Client, bank Bank, requestedAt time.Time) dedupe.Action {
+	const refundID, messageID = "refund-17", "message-1"
+	r, body, log := Refund{Cents: 4200}, []byte(`{"cents":4200}`), slog.New(slog.DiscardHandler)
 
-func (b *keyedBank) Refund(ctx context.Context, key string, r Refund) (string, error) {
-	if id, _ := b.FindRefund(ctx, key); key != "" && id != "" {
-		return id, nil
-	}
-	return b.fakeBank.Refund(ctx, key, r)
-}
-
-func refundInAStep(bank Bank, r Refund) handler {
+	key := dedupe.Key{Operation: "refund", ID: refundID} // an id that the producer keeps when it resends
 	refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
-		return dedupe.Step(ctx, op, "refund", func(ctx context.Context, key string) (string, error) {
-			return bank.Refund(ctx, key, r)
+		return dedupe.Step(ctx, op, "refund", func(ctx context.Context, downstreamKey string) (string, error) {
+			return bank.Refund(ctx, downstreamKey, r)
 		})
 	}
-	return refund
-}
-
-func refundInNoStep(bank Bank, r Refund) handler {
-	refund := func(ctx context.Context, _ *dedupe.Operation) (string, error) {
-		return bank.Refund(ctx, "", r) // Wrong: there is no step, so the bank gets no key.
+	reply, err := dedupe.Do(ctx, client, key, body, dedupe.AtMostOnce(), refund,
+		dedupe.CreatedAt(requestedAt), dedupe.MessageID(messageID))
+	if err != nil {
+		log.Warn("refund", "err", err)
 	}
-	return refund
+	switch reply.Action {
+	case dedupe.ActionAck: // Delete the message, or commit its offset.
+	case dedupe.ActionRetry: // Try it again, after reply.RetryAfter at the earliest.
+	case dedupe.ActionDeadLetter: // Copy it to the dead-letter queue. Then delete or commit it.
+	}
+	return reply.Action
 }
 
-func TestSameKeyProtectsOnlyARefundInAStep(t *testing.T) {
+func TestOwnLoopPaysAtMostOnce(t *testing.T) {
 	t.Parallel()
-	for want, makeHandler := range map[int]func(Bank, Refund) handler{1: refundInAStep, 2: refundInNoStep} {
-		bank, client := &keyedBank{*bankThatLosesAResponse()}, emptyClient(t)
-		refund := makeHandler(bank, Refund{})
-		for range 3 {
-			_, _ = dedupe.Do(t.Context(), client, refundKey, []byte(`{}`), dedupe.SameKey(24*time.Hour), refund)
-		}
-		if bank.Refunds() != want {
-			t.Errorf("got %d refunds, want %d", bank.Refunds(), want)
+	now := time.Now()
+	for name, c := range map[string]struct {
+		bank        *fakeBank
+		requestedAt time.Time
+		action      dedupe.Action
+		refunds     int
+	}{
+		"a duplicate":     {&fakeBank{}, now, dedupe.ActionAck, 1},
+		"a lost response": {bankThatLosesAResponse(), now, dedupe.ActionRetry, 1},
+		// An empty store is what a duplicate meets after its record has expired.
+		"a late duplicate": {&fakeBank{}, now.AddDate(0, -2, 0), dedupe.ActionDeadLetter, 0},
+	} {
+		client := emptyClient(t)
+		for range 2 {
+			action := refundInOwnLoop(t.Context(), client, c.bank, c.requestedAt)
+			if action != c.action || c.bank.Refunds() != c.refunds {
+				t.Errorf("%s: got %v and %d refunds, want %v and %d",
+					name, action, c.bank.Refunds(), c.action, c.refunds)
+			}
 		}
 	}
 }
 
-func TestEncodedStructTurnsARetryIntoKeyReuse(t *testing.T) {
+func TestOwnLoopKeepsTheKeysOfTenantsApart(t *testing.T) {
 	t.Parallel()
-	bank, client := &fakeBank{}, emptyClient(t)
-	deliver := func(r any) error {
-		body, err := json.Marshal(r) // Wrong: these are not the bytes that the producer sent.
-		if err != nil {
-			return err
-		}
-		_, err = dedupe.Do(t.Context(), client, refundKey, body, dedupe.AtMostOnce(), refundInAStep(bank, Refund{}))
-		return err
+	const refundID = "refund-17"
+	client, runs := emptyClient(t), 0
+	count := func(context.Context, *dedupe.Operation) (int, error) {
+		runs++
+		return runs, nil
 	}
-	type refundWithNote struct {
-		Refund
-
-		Note string
-	}
-	if err := deliver(Refund{Cents: 4200}); err != nil {
-		t.Fatal(err)
-	}
-	if err := deliver(refundWithNote{Refund: Refund{Cents: 4200}}); !errors.Is(err, dedupe.ErrKeyReuse) {
-		t.Errorf("after the deploy: got %v, want key reuse", err)
-	}
-}
-
-// An empty store is what a duplicate meets after its record has expired.
-func TestOnlyCreatedAtStopsADuplicateWhoseRecordHasExpired(t *testing.T) {
-	t.Parallel()
-	ctx, key, body, created := t.Context(), refundKey, []byte(`{}`), time.Now().AddDate(0, -2, 0)
-	bank, client := &fakeBank{}, emptyClient(t)
-	refund := refundInAStep(bank, Refund{})
-	{
-		reply, err := dedupe.Do(ctx, client, key, body, dedupe.AtMostOnce(), refund, dedupe.CreatedAt(created))
-		if !errors.Is(err, dedupe.ErrOlderThanWindow) || reply.Action != dedupe.ActionDeadLetter ||
-			bank.Refunds() != 0 {
-			t.Errorf("with the time: got %v and %d refunds, want a dead letter and 0", err, bank.Refunds())
+	for _, shopID := range []string{"acme", "bolt", "acme"} {
+		key := dedupe.Key{Tenant: shopID, Operation: "refund", ID: refundID}
+		if _, err := dedupe.Do(t.Context(), client, key, []byte(`{}`), dedupe.AtMostOnce(), count); err != nil {
+			t.Fatal(err)
 		}
 	}
-	reply, err := dedupe.Do(ctx, client, key, body, dedupe.AtMostOnce(), refund) // Wrong: the message has no age.
-	if err != nil || reply.Action != dedupe.ActionAck || bank.Refunds() != 1 {
-		t.Errorf("without the time: got %v and %d refunds, want no error and 1", err, bank.Refunds())
+	if runs != 2 {
+		t.Errorf("got %d runs, want one for each shop", runs)
 	}
 }

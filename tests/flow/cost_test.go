@@ -187,7 +187,7 @@ func TestIdleFleetLeavesASmallTableToTheWork(t *testing.T) {
 	}
 }
 
-// docs/workers.md quotes these figures.
+// docs/workers.md recommends one of these settings.
 func TestQuickTakeoverAndItsPrice(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -235,7 +235,6 @@ func TestQuickTakeoverAndItsPrice(t *testing.T) {
 }
 
 // A shorter lease also shortens the waits of a message whose outcome is unknown.
-// docs/workers.md quotes the figure.
 func TestShorterLeaseUsesUpReceivesSooner(t *testing.T) {
 	t.Parallel()
 	inCase(t, "takeover, lease 24 s", harnessConfig{}, func(w *harness) {

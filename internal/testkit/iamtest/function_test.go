@@ -119,7 +119,6 @@ func (h *harness) wantPolicy(calls []awstest.Call, roles ...string) {
 	}
 }
 
-// docs/lambda.md has these figures.
 func TestCallsOfAFunction(t *testing.T) {
 	inBubble(t, func(h *harness) {
 		f := h.function("refunds", dynamo.Config{})

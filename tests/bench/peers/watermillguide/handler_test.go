@@ -20,7 +20,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the Watermill handler of docs/own-loop.md. It is here because this module already needs Watermill.
+// This file runs the Watermill handler that docs/own-loop.md links to: see addHandler.
+// It is here because this module already needs Watermill.
 
 // slowBank ignores keys. It pays each request, and its first response is lost.
 type slowBank struct{ paid map[string]int }

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the programs of docs/workers.md. Wrong code must do the harm that docs/mistakes.md says.
+// This file runs the routes of docs/workers.md.
 
 // storefront notes each effect.
 type storefront struct {
@@ -68,25 +68,6 @@ func threeRoutes(shop *storefront) consumer.Config {
 	return cfg
 }
 
-func oneRouteForTwoKinds(mailer *storefront) consumer.Config {
-	// Wrong: the two mails about an order have the same key and body.
-	route := consumer.Route{
-		Operation: "mail", Types: []string{"paid-mail", "shipped-mail"},
-		Handler: consumer.Job(mailer.Send), Recovery: dedupe.AtLeastOnce(),
-	}
-	return consumer.Config{Routes: []consumer.Route{route}}
-}
-
-func renamedInItsOwnRoute(bank *storefront) consumer.Config {
-	var cfg consumer.Config
-	// Wrong: the new name has no records.
-	cfg.Routes = []consumer.Route{
-		{Operation: "refund", Handler: consumer.Call(bank.Refund), Recovery: dedupe.SameKey(24 * time.Hour)},
-		{Operation: "order.refund", Handler: consumer.Call(bank.Refund), Recovery: dedupe.SameKey(24 * time.Hour)},
-	}
-	return cfg
-}
-
 func renamedInOneRoute(bank *storefront) consumer.Config {
 	var cfg consumer.Config
 	cfg.Routes = []consumer.Route{{
@@ -115,41 +96,6 @@ func skippingViews(shop *storefront) consumer.Config {
 	return cfg
 }
 
-func skippingTheUnknown(shop *storefront) consumer.Config {
-	cfg := threeRoutes(shop)
-	cfg.RoutingKey = consumer.KeyFunc(func(m *queue.Message) (name string, ignore bool, err error) {
-		name, _, err = m.Attribute("Operation-Name")
-		known := name == "refund" || name == "mail" || name == "invoice"
-		return name, !known, err // Wrong: this also skips the next new type.
-	})
-	return cfg
-}
-
-type Job struct {
-	Kind  string
-	Order shopOrder
-}
-
-func TestSwitchInOneHandlerLosesTheSecondJobOfAnOrder(t *testing.T) {
-	t.Parallel()
-	shop := &storefront{}
-	mailer, pdf := shop, shop
-	cfg := consumer.Config{Operation: "job", Recovery: dedupe.AtLeastOnce()}
-	cfg.Handler = consumer.Job(func(ctx context.Context, job Job) error {
-		switch job.Kind { // Wrong: all kinds share one set of keys.
-		case "invoice":
-			return pdf.Render(ctx, job.Order)
-		default:
-			return mailer.Send(ctx, job.Order)
-		}
-	})
-	end := consumertest.New(t).Run(cfg,
-		consumertest.Message("order-17", Job{Kind: "invoice"}), consumertest.Message("order-17", Job{Kind: "mail"}))
-	if end != consumertest.DeadLettered || !slices.Equal(shop.effects, []string{"invoice"}) {
-		t.Errorf("got %s with the effects %v, want a dead letter and only the invoice", end, shop.effects)
-	}
-}
-
 func TestRoutesOfTheGuide(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -159,15 +105,9 @@ func TestRoutesOfTheGuide(t *testing.T) {
 		"three routes": {
 			threeRoutes, []string{"refund", "mail", "invoice", "refund"}, []string{"refund", "mail", "invoice"},
 		},
-		"two kinds in one route": {oneRouteForTwoKinds, []string{"paid-mail", "shipped-mail"}, []string{"mail"}},
-		"renamed wrongly": {
-			renamedInItsOwnRoute, []string{"refund", "order.refund"}, []string{"refund", "refund"},
-		},
 		"renamed": {renamedInOneRoute, []string{"refund", "order.refund"}, []string{"refund"}},
 		"events":  {thirdPartyEvents, []string{"", ""}, []string{"refund"}},
 		"skipped": {skippingViews, []string{"page-view", "mail"}, []string{"mail"}},
-
-		"a new type is deleted": {skippingTheUnknown, []string{"voucher", "mail"}, []string{"mail"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

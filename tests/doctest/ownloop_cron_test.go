@@ -21,7 +21,7 @@ import (
 // This file runs the cron job of docs/own-loop.md.
 
 type InterestBank interface {
-	PayInterest(ctx context.Context, key, account string, day time.Time) (string, error)
+	PayInterest(ctx context.Context, downstreamKey, account string, day time.Time) (string, error)
 	Find(ctx context.Context, q reconcile.Query) (id string, found bool, err error)
 }
 
@@ -30,8 +30,8 @@ func payAccount(
 ) (dedupe.Reply[string], error) {
 	key := dedupe.Key{Operation: "interest", ID: day.Format(time.DateOnly) + ":" + account}
 	pay := func(ctx context.Context, op *dedupe.Operation) (string, error) {
-		return dedupe.Step(ctx, op, "interest", func(ctx context.Context, key string) (string, error) {
-			return bank.PayInterest(ctx, key, account, day)
+		return dedupe.Step(ctx, op, "interest", func(ctx context.Context, downstreamKey string) (string, error) {
+			return bank.PayInterest(ctx, downstreamKey, account, day)
 		})
 	}
 	recovery := reconcile.Lookup(2*time.Minute, bank.Find)
