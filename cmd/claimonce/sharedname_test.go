@@ -23,7 +23,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// These tests follow both ways out of operation_name_shared in docs/http.md and docs/outbox.md.
+// These tests follow both ways out of operation_name_shared in docs/outbox.md.
 
 // post calls an HTTP route that queues the refund under the request's key, and then runs the worker.
 func (b *bank) post(operation, id string, cents int) {

@@ -3,10 +3,8 @@ package doctest_test
 import (
 	"context"
 	"log/slog"
-	"net/http"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/store"
@@ -66,18 +64,4 @@ func _(ctx context.Context, store store.Store, recovery dedupe.Recovery) error {
 		return err
 	}
 	return reconciler.Run(ctx) // Run this beside your loop.
-}
-
-// docs/security.md.
-func _(config *consumer.Config, r *http.Request, account struct{ ID string }, secret []byte) dedupe.Key {
-	config.Dedupe.RedactErrors = true
-	config.Dedupe.LogRawKeys = true
-	config.Dedupe.Fingerprint.Secret = secret
-
-	key := dedupe.Key{
-		Tenant:    account.ID, // from your authentication, never from a header or the body
-		Operation: "refund",
-		ID:        r.Header.Get("Idempotency-Key"),
-	}
-	return key
 }

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -16,28 +14,81 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/claimonce/claimonce/adapters/idemhttp"
+	"github.com/claimonce/claimonce/adapters/idemhttp/retryhttp"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
-func TestHTTPPageHasASectionForEachProblem(t *testing.T) {
+// This file has the blocks of docs/http.md that the examples of package idemhttp and the routers' tests lack.
+
+type Payment struct{ Cents int }
+
+type paymentAPI struct {
+	charge func(ctx context.Context, downstreamKey string, cents int) (id string, err error)
+}
+
+func (s paymentAPI) pay(ctx context.Context, op *dedupe.Operation, p Payment) (string, error) {
+	id, err := dedupe.Step(ctx, op, "charge", func(ctx context.Context, downstreamKey string) (string, error) {
+		return s.charge(ctx, downstreamKey, p.Cents) // It returns dedupe.Permanent(err) if the card is declined.
+	})
+	if errors.Is(err, dedupe.ErrDeclined) {
+		return "", idemhttp.Fail(http.StatusPaymentRequired, "card_declined", "Try another card.")
+	}
+	return id, err
+}
+
+// newPaymentAPI returns an API whose provider makes the first charge, and loses its response.
+func newPaymentAPI() (paymentAPI, *keyLog) {
+	bank := &keyLog{loses: 1}
+	charge := func(_ context.Context, downstreamKey string, _ int) (string, error) {
+		return bank.execute(downstreamKey)
+	}
+	return paymentAPI{charge}, bank
+}
+
+type accountKey struct{}
+
+func newAccountMiddleware(t *testing.T, cfg dedupe.Config) *idemhttp.Middleware {
+	t.Helper()
+	account := func(r *http.Request) string {
+		id, _ := r.Context().Value(accountKey{}).(string) // Your authentication middleware has put it there.
+		return id
+	}
+	e, err := idemhttp.New(memstore.New(), idemhttp.Config{Tenant: account, Dedupe: cfg})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e
+}
+
+// postPayment sends Ann's order-3.
+func postPayment(ctx context.Context, server http.Handler) (status int) {
+	ctx = context.WithValue(ctx, accountKey{}, "ann")
+	req := httptest.NewRequestWithContext(ctx, http.MethodPost, "/payments", strings.NewReader(`{"cents":4200}`))
+	req.Header.Set("Idempotency-Key", "order-3")
+	response := httptest.NewRecorder()
+	server.ServeHTTP(response, req)
+	return response.Code
+}
+
+func TestRetryAfterATimeoutSendsTheSameDownstreamKey(t *testing.T) {
 	t.Parallel()
-	files, _ := filepath.Glob("../../adapters/idemhttp/*.go")
-	codes := regexp.MustCompile(`(?:nonRetryable|retryable)Problem\([\w.]+,\s"(\w+)"`).
-		FindAllStringSubmatch(readCode(t, files...), -1)
-	page := read(t, "../../docs/http.md")
-	for _, code := range codes {
-		if !strings.Contains(page, "\n### "+code[1]+"\n") {
-			t.Errorf("got no section for %s, want one", code[1])
+	s, bank := newPaymentAPI()
+	e, mux := newAccountMiddleware(t, dedupe.Config{}), http.NewServeMux()
+	recovery := dedupe.SameKey(24 * time.Hour) // This provider remembers each key for a day.
+	mux.Handle("POST /payments", idemhttp.JSON(e, "pay", recovery, http.StatusCreated, s.pay))
+
+	for i, want := range []int{http.StatusInternalServerError, http.StatusCreated, http.StatusCreated} {
+		if got := postPayment(t.Context(), mux); got != want {
+			t.Errorf("request %d: got status %d, want %d", i+1, got, want)
 		}
 	}
-	if got := strings.Count(page, "\n### "); got != len(codes) {
-		t.Errorf("got %d sections, want %d", got, len(codes))
+	if len(bank.keys) != 2 || bank.keys[0] != bank.keys[1] {
+		t.Errorf("the provider got the keys %q, want one key twice", bank.keys)
 	}
 }
 
@@ -45,79 +96,45 @@ func TestHTTPPageHasASectionForEachProblem(t *testing.T) {
 func TestFoundChargeStaysListedUntilTheClientRetries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		bank, mux := &keyLog{loses: 1}, http.NewServeMux()
-		e, err := namedMiddleware(memstore.New(), func(*http.Request) string { return "ann" })
+		s, bank := newPaymentAPI()
+		e := newAccountMiddleware(t, dedupe.Config{ReconcileGroup: "checkout-api"})
+		recovery := reconcile.Lookup(2*time.Minute, reconcile.Step("charge", bank.Find))
+		route := idemhttp.JSON(e, "pay", recovery, http.StatusCreated, s.pay)
+		postPayment(t.Context(), route)
+
+		reconciler, err := reconcile.New(e.Dedupe(), "pay", recovery, reconcile.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		charge := func(_ context.Context, key string, _ int) (string, error) { return bank.execute(key) }
-		find := func(ctx context.Context, key string) (string, bool, error) {
-			return bank.Find(ctx, reconcile.Query{DownstreamKey: key})
-		}
-		recovery := chargeRoute(e, mux, charge, find)
-		post := func() (status int) {
-			req := httptest.NewRequest(http.MethodPost, "/payments", strings.NewReader(`{"cents":4200}`))
-			req.Header.Set("Idempotency-Key", "order-3")
-			response := httptest.NewRecorder()
-			mux.ServeHTTP(response, req)
-			return response.Code
-		}
-		post()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		if err := runBesideMiddleware(ctx, e, recovery); err != nil {
+		if err := reconciler.Run(ctx); err != nil {
 			t.Fatal(err)
 		}
 
 		key := dedupe.Key{Tenant: "ann", Operation: "pay", ID: "order-3"}
 		rec, err := engine.FromClient(e.Dedupe()).Load(t.Context(), key)
 		if err != nil || !rec.Partial() || rec.Attention.Reasons == 0 {
-			t.Errorf("got %+v and %v, want a listed record with a completed step", rec, err)
+			t.Errorf("got %+v and %v, want a record that needs attention, with a completed step", rec, err)
 		}
-		if got := post(); got != http.StatusCreated || len(bank.keys) != 1 {
+		if got := postPayment(t.Context(), route); got != http.StatusCreated || len(bank.keys) != 1 {
 			t.Errorf("the retry: got status %d after %d charges, want 201 after 1", got, len(bank.keys))
 		}
 	})
 }
 
-// The rest of this file compiles the blocks of http.md that the example of Once does not have.
+func _(req *http.Request, key string, retryLater func(key string) error) error {
+	client := &http.Client{Transport: &retryhttp.Transport{}}
 
-type Payment struct{ Cents int }
-
-func chargeRoute(
-	e *idemhttp.Middleware, mux *http.ServeMux,
-	charge func(context.Context, string, int) (string, error), find func(context.Context, string) (string, bool, error),
-) dedupe.Recovery {
-	pay := func(ctx context.Context, op *dedupe.Operation, p Payment) (string, error) {
-		id, err := dedupe.Step(ctx, op, "charge", func(ctx context.Context, key string) (string, error) {
-			return charge(ctx, key, p.Cents) // It returns dedupe.Permanent(err) if the card is declined.
-		})
-		if errors.Is(err, dedupe.ErrDeclined) {
-			return "", idemhttp.Fail(http.StatusPaymentRequired, "card_declined", "Try another card.")
-		}
-		return id, err
+	req.Header.Set("Idempotency-Key", key) // You made it with keys.New, and saved it with the order.
+	resp, err := client.Do(req)
+	if errors.Is(err, retryhttp.ErrUnknown) {
+		return retryLater(key) // The order may have been paid, so don't show it as failed.
 	}
-	findCharge := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-		return find(ctx, q.DownstreamKey)
-	}
-	recovery := reconcile.Lookup(2*time.Minute, reconcile.Step("charge", findCharge))
-	mux.Handle("POST /payments", idemhttp.JSON(e, "pay", recovery, http.StatusCreated, pay))
-	return recovery
-}
-
-func namedMiddleware(store store.Store, account func(*http.Request) string) (*idemhttp.Middleware, error) {
-	e, err := idemhttp.New(store, idemhttp.Config{
-		Tenant: account, Dedupe: dedupe.Config{ReconcileGroup: "checkout-api"},
-	})
-	return e, err
-}
-
-func runBesideMiddleware(ctx context.Context, e *idemhttp.Middleware, recovery dedupe.Recovery) error {
-	reconciler, err := reconcile.New(e.Dedupe(), "pay", recovery, reconcile.Config{})
 	if err != nil {
 		return err
 	}
-	return reconciler.Run(ctx) // Run this beside your server.
+	return resp.Body.Close()
 }
 
 func _(e *idemhttp.Middleware, mux *http.ServeMux, queueURL string) {
@@ -128,7 +145,7 @@ func _(e *idemhttp.Middleware, mux *http.ServeMux, queueURL string) {
 			if err != nil {
 				return 0, err
 			}
-			body := fmt.Appendf(nil, `{"cents":%d}`, p.Cents) // With id, a rerun after a failover looks like key reuse.
+			body := fmt.Appendf(nil, `{"cents":%d}`, p.Cents)
 			return id, outbox.Send(ctx, op, dedupe.OutboxMessage{To: queueURL, Key: op.Key().ID, Body: body})
 		})
 	}

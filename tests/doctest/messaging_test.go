@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/adapters/sqs"
@@ -67,10 +68,10 @@ func TestKafkaPositionAsKeyRunsEachRecordThatIsSent(t *testing.T) {
 func refundThatSendsAReceipt(bank *keyLog, receiptQueueURL string) consumer.Config {
 	cfg := consumer.Config{Operation: "refund"}
 	cfg.Dedupe.Sender = sqs.NewSender(sqs.SenderConfig{}) // or kafka.NewSender
-	cfg.Recovery = reconcile.Lookup(maxLatency, reconcile.Step("refund", bank.Find))
+	cfg.Recovery = reconcile.Lookup(2*time.Minute, reconcile.Step("refund", bank.Find))
 	cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r Refund) (string, error) {
-		id, err := dedupe.Step(ctx, op, "refund", func(ctx context.Context, key string) (string, error) {
-			return bank.Refund(ctx, key, r)
+		id, err := dedupe.Step(ctx, op, "refund", func(ctx context.Context, downstreamKey string) (string, error) {
+			return bank.Refund(ctx, downstreamKey, r)
 		})
 		if err != nil {
 			return "", err

@@ -25,8 +25,8 @@ func refundRowWorker(pool *pgxpool.Pool, bank Bank) consumer.Config {
 	cfg := consumer.Config{Operation: "refund", Store: postgres.New(pool)}
 	cfg.Recovery = reconcile.Lookup(2*time.Minute, reconcile.Step("pay", bank.Find))
 	cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r Refund) (string, error) {
-		id, err := dedupe.Step(ctx, op, "pay", func(ctx context.Context, key string) (string, error) {
-			return bank.Refund(ctx, key, r)
+		id, err := dedupe.Step(ctx, op, "pay", func(ctx context.Context, downstreamKey string) (string, error) {
+			return bank.Refund(ctx, downstreamKey, r)
 		})
 		if errors.Is(err, dedupe.ErrDeclined) { // Any other error must be retried.
 			return "", dedupe.GiveUp(err, func(ctx context.Context) error {

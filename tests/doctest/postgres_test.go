@@ -6,12 +6,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"os"
 	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
@@ -20,16 +24,46 @@ import (
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
-// This file runs the handlers of docs/postgres.md. Wrong code must do the harm that docs/mistakes.md says.
+// This file runs the handlers of docs/postgres.md.
 
 const payoutQueue = "payouts"
+
+type Entry struct {
+	Account string
+	Amount  int
+}
+
+func book(ctx context.Context, op *dedupe.Operation, e Entry) (int64, error) {
+	return postgres.Tx(ctx, op, func(tx pgx.Tx) (id int64, err error) {
+		err = tx.QueryRow(ctx, `INSERT INTO entries (key, amount) VALUES ($1, $2) RETURNING id`,
+			op.Key().ID, e.Amount).Scan(&id)
+		return id, err
+	})
+}
+
+func _(ctx context.Context) {
+	store := postgres.Database(os.Getenv("CLAIMONCE_POSTGRES")) // or postgres.New(pool), to share your pgx pool
+	go store.RunSweeper(ctx, slog.Default())
+}
+
+func bookWorker(store store.Store) consumer.Config {
+	cfg := consumer.Config{
+		Operation: "book",
+		Source:    sqs.Queue(os.Getenv("QUEUE_URL")),
+		Store:     store,
+		Handler:   consumer.JSON(book),
+		Recovery:  dedupe.AtLeastOnce(),
+		Dedupe:    dedupe.Config{Transactional: true},
+	}
+	return cfg
+}
 
 // A wallet is the page's database, in which Ann has 100.
 type wallet struct {
 	t      *testing.T
 	pool   *pgxpool.Pool
 	client *dedupe.Client
-	paid   int // by the bank, or by the worker that gets the messages
+	sent   int // messages
 }
 
 type entryHandler = func(context.Context, *dedupe.Operation, Entry) (int64, error)
@@ -47,17 +81,15 @@ func newWallet(t *testing.T) *wallet {
 	pgtest.MustExec(t, pool, `CREATE TABLE entries (id bigserial, key text, amount int);
 		CREATE TABLE accounts AS SELECT 'ann' AS id, 100 AS balance`)
 	w := &wallet{t: t, pool: pool}
-	sender := outbox.SendFunc(func(ctx context.Context, _ store.OutboxBatch) error { return w.Pay(ctx, Entry{}) })
+	sender := outbox.SendFunc(func(_ context.Context, batch store.OutboxBatch) error {
+		w.sent += len(batch.Messages)
+		return nil
+	})
 	w.client, err = dedupe.NewClient(postgres.New(pool), dedupe.Config{Transactional: true, Sender: sender})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return w
-}
-
-func (w *wallet) Pay(context.Context, Entry) error {
-	w.paid++
-	return nil
 }
 
 func (w *wallet) withdraw(id string, h entryHandler) error {
@@ -87,29 +119,10 @@ func (w *wallet) withdrawAfterACrash(h entryHandler) {
 	}
 }
 
-func (w *wallet) bookThroughThePool(ctx context.Context, op *dedupe.Operation, e Entry) (id int64, err error) {
-	pool := w.pool
-	// Wrong: this row is committed before the record.
-	err = pool.QueryRow(ctx, `INSERT INTO entries (key, amount) VALUES ($1, $2) RETURNING id`,
-		op.Key().ID, e.Amount).Scan(&id)
-	return id, err
-}
-
 func insertEntry(ctx context.Context, tx pgx.Tx, op *dedupe.Operation, e Entry) (id int64, err error) {
 	const insert = `INSERT INTO entries (key, amount) VALUES ($1, $2) RETURNING id`
 	err = tx.QueryRow(ctx, insert, op.Key().ID, e.Amount).Scan(&id)
 	return id, err
-}
-
-func (w *wallet) bookAndPay(ctx context.Context, op *dedupe.Operation, e Entry) (int64, error) {
-	bank := w
-	return postgres.Tx(ctx, op, func(tx pgx.Tx) (int64, error) {
-		id, err := insertEntry(ctx, tx, op, e)
-		if err != nil {
-			return 0, err
-		}
-		return id, bank.Pay(ctx, e) // Wrong: no rollback undoes this payment.
-	})
 }
 
 func bookAndSend(ctx context.Context, op *dedupe.Operation, e Entry) (int64, error) {
@@ -123,26 +136,12 @@ func bookAndSend(ctx context.Context, op *dedupe.Operation, e Entry) (int64, err
 	})
 }
 
-func TestPostgresRollsBackOnlyWhatIsInTheTransaction(t *testing.T) {
+func TestOnlyTheAttemptThatCommitsBooksAndSends(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		handler           func(*wallet) entryHandler
-		entries, payments int
-	}{
-		"through the pool": {func(w *wallet) entryHandler { return w.bookThroughThePool }, 2, 0},
-		"in Tx":            {func(*wallet) entryHandler { return book }, 1, 0},
-		"paid in Tx":       {func(w *wallet) entryHandler { return w.bookAndPay }, 1, 2},
-		"sent in Tx":       {func(*wallet) entryHandler { return bookAndSend }, 1, 1},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			w := newWallet(t)
-			w.withdrawAfterACrash(c.handler(w))
-			entries := pgtest.QueryValue[int](t, w.pool, `SELECT count(*) FROM entries`)
-			if entries != c.entries || w.paid != c.payments {
-				t.Errorf("got %d entries and %d payments, want %d and %d", entries, w.paid, c.entries, c.payments)
-			}
-		})
+	w := newWallet(t)
+	w.withdrawAfterACrash(bookAndSend)
+	if entries := pgtest.QueryValue[int](t, w.pool, `SELECT count(*) FROM entries`); entries != 1 || w.sent != 1 {
+		t.Errorf("got %d entries and %d messages, want one of each", entries, w.sent)
 	}
 }
 
@@ -154,7 +153,7 @@ func testDatabase(t *testing.T) *pgxpool.Pool {
 func TestBookSurvivesEveryCrash(t *testing.T) {
 	t.Parallel()
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
-		pool := testDatabase(t) // It has run postgres.Migrate, and its table entries is empty.
+		pool := testDatabase(t) // Your helper calls postgres.Migrate, and empties the table entries.
 		w.UseConfiguredStore = true
 		end := w.Run(bookWorker(postgres.New(pool)), consumertest.Message("w-1", Entry{Amount: 80}))
 
@@ -166,63 +165,39 @@ func TestBookSurvivesEveryCrash(t *testing.T) {
 	})
 }
 
-type balanceReader = func(ctx context.Context, tx pgx.Tx, e Entry) (balance int, err error)
-
-func readBalance(ctx context.Context, tx pgx.Tx, e Entry) (balance int, err error) {
-	// Wrong: another withdrawal can read the same balance.
-	err = tx.QueryRow(ctx, `SELECT balance FROM accounts WHERE id = $1`, e.Account).Scan(&balance)
-	return balance, err
-}
-
-func lockBalance(ctx context.Context, tx pgx.Tx, e Entry) (balance int, err error) {
-	err = tx.QueryRow(ctx, `SELECT balance FROM accounts WHERE id = $1 FOR UPDATE`, e.Account).Scan(&balance)
-	return balance, err
-}
-
-// withdrawTwice makes two withdrawals at the same time, and returns the balance that is left.
-func (w *wallet) withdrawTwice(read balanceReader) int {
-	handler := func(ctx context.Context, op *dedupe.Operation, e Entry) (int64, error) {
-		return postgres.Tx(ctx, op, func(tx pgx.Tx) (int64, error) {
-			balance, err := read(ctx, tx, e)
-			if err != nil {
-				return 0, err
-			}
-			if balance < e.Amount {
-				return 0, dedupe.Permanent(errors.New("the balance is too low"))
-			}
-			_, err = tx.Exec(ctx, `UPDATE accounts SET balance = balance - $2 WHERE id = $1`, e.Account, e.Amount)
+func bookIfCovered(ctx context.Context, op *dedupe.Operation, e Entry) (int64, error) {
+	return postgres.Tx(ctx, op, func(tx pgx.Tx) (int64, error) {
+		var balance int
+		err := tx.QueryRow(ctx, `SELECT balance FROM accounts WHERE id = $1 FOR UPDATE`, e.Account).Scan(&balance)
+		if err != nil {
 			return 0, err
-		})
+		}
+		if balance < e.Amount {
+			return 0, dedupe.Permanent(errors.New("the balance is too low"))
+		}
+		_, err = tx.Exec(ctx, `UPDATE accounts SET balance = balance - $2 WHERE id = $1`, e.Account, e.Amount)
+		if err != nil {
+			return 0, err
+		}
+		return insertEntry(ctx, tx, op, e)
+	})
+}
+
+func TestLockedBalanceCoversOnlyOneOfTwoWithdrawals(t *testing.T) {
+	t.Parallel()
+	w := newWallet(t)
+	var haveStarted, both sync.WaitGroup
+	haveStarted.Add(2)
+	handler := func(ctx context.Context, op *dedupe.Operation, e Entry) (int64, error) {
+		haveStarted.Done()
+		haveStarted.Wait()
+		return bookIfCovered(ctx, op, e)
 	}
-	var both sync.WaitGroup
 	for _, id := range []string{"w-1", "w-2"} {
 		both.Go(func() { _ = w.withdraw(id, handler) }) // The balance shows which have succeeded.
 	}
 	both.Wait()
-	return pgtest.QueryValue[int](w.t, w.pool, `SELECT balance FROM accounts`)
-}
-
-func TestPostgresOverdrawsAnAccountThatIsNotLocked(t *testing.T) {
-	t.Parallel()
-	var haveRead, haveStarted sync.WaitGroup
-	haveRead.Add(2)
-	left := newWallet(t).withdrawTwice(func(ctx context.Context, tx pgx.Tx, e Entry) (int, error) {
-		balance, err := readBalance(ctx, tx, e)
-		haveRead.Done()
-		haveRead.Wait()
-		return balance, err
-	})
-	if left != -60 {
-		t.Errorf("without a lock: got the balance %d, want -60", left)
-	}
-
-	haveStarted.Add(2)
-	left = newWallet(t).withdrawTwice(func(ctx context.Context, tx pgx.Tx, e Entry) (int, error) {
-		haveStarted.Done()
-		haveStarted.Wait()
-		return lockBalance(ctx, tx, e)
-	})
-	if left != 20 {
-		t.Errorf("with a lock: got the balance %d, want 20", left)
+	if left := pgtest.QueryValue[int](t, w.pool, `SELECT balance FROM accounts`); left != 20 {
+		t.Errorf("got the balance %d, want 20", left)
 	}
 }

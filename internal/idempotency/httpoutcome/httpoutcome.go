@@ -99,7 +99,10 @@ func isKeyInUseCode(code string) bool {
 }
 
 // parseRetryHints returns the server's error code, and its advice on a retry: "true", "false" or "".
-// docs/http.md names the source of each header.
+// The headers come from these providers:
+//   - Stripe-Should-Retry: https://docs.stripe.com/error-low-level
+//   - X-Should-Retry: https://docs.dodopayments.com/api-reference/idempotency
+//   - Transient-Error: https://docs.adyen.com/development-resources/api-idempotency
 func parseRetryHints(h http.Header, text []byte) (code, advice string) {
 	var body struct {
 		Code      string

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -29,53 +27,16 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// This file runs the job of docs/outbox.md, and its wrong versions from docs/mistakes.md.
-// tests/e2e/producertest tries the right way with real kills, on PostgreSQL too.
+// This file runs the claims of docs/outbox.md on DynamoDB. Package firstoutbox is the page's program, and
+// tests/e2e/producertest kills producers on both databases.
 
-// A payoutTable stands for the job's pool. Its primary key is the payout's id.
-type payoutTable map[any]bool
-
-func (p payoutTable) Exec(_ context.Context, _ string, args ...any) (rows int, _ error) {
-	id := args[0]
-	if p[id] {
-		return 0, errors.New("duplicate key value violates unique constraint")
+func _(ctx context.Context, client *dedupe.Client, putInvoice *types.Put, key dedupe.Key) error {
+	var message dedupe.OutboxMessage
+	err := dynamo.SendTx(ctx, client, []types.TransactWriteItem{{Put: putInvoice}}, key, message)
+	if err != nil && !errors.Is(err, outbox.ErrDuplicate) {
+		return err
 	}
-	p[id] = true
-	return 1, nil
-}
-
-// runUntilItDies runs a job that may die by calling [runtime.Goexit].
-func runUntilItDies(job func()) {
-	var process sync.WaitGroup
-	process.Go(job)
-	process.Wait()
-}
-
-func TestJobThatDiesBetweenSavingAndSendingLosesThePayout(t *testing.T) {
-	t.Parallel()
-	ctx, pool, payout := t.Context(), payoutTable{}, Entry{ID: "p-1", Amount: 100}
-	job := func(sendToQueue func(context.Context, Entry) error) error {
-		_, err := pool.Exec(ctx, `INSERT INTO payouts (id, amount) VALUES ($1, $2)`, payout.ID, payout.Amount)
-		if err != nil {
-			return err
-		}
-		return sendToQueue(ctx, payout) // Wrong: the job can die before this line.
-	}
-	die := func(context.Context, Entry) error {
-		runtime.Goexit()
-		return nil
-	}
-	runUntilItDies(func() { _ = job(die) })
-
-	sent := 0
-	err := job(func(context.Context, Entry) error {
-		sent++
-		return nil
-	})
-	if len(pool) != 1 || sent != 0 {
-		t.Errorf("after a second run: got %d payouts, %d messages and %v, want 1 payout and no message",
-			len(pool), sent, err)
-	}
+	return nil
 }
 
 func TestRelaySendsTheMessageThatTheJobCouldNotSend(t *testing.T) {
@@ -103,7 +64,7 @@ func TestRelaySendsTheMessageThatTheJobCouldNotSend(t *testing.T) {
 func TestProducersKeyFindsTheStatusAndStopsAResend(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		ctx, job, payout := t.Context(), newNightlyJob(t), Entry{ID: "p-1"}
+		ctx, job := t.Context(), newNightlyJob(t)
 		client := awssqs.NewFromConfig(job.aws)
 		queueURL, paid, stop := startPayoutWorker(t, client, job.records)
 		defer stop()
@@ -112,12 +73,13 @@ func TestProducersKeyFindsTheStatusAndStopsAResend(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		key, message := payoutMessage(payout, queueURL, []byte(`{"amount":100}`))
+		key := dedupe.Key{Operation: "request-payout", ID: "p-1"}
+		message := dedupe.OutboxMessage{To: queueURL, Operation: "payout", Key: key.ID, Body: []byte(`{"amount":100}`)}
 		if err := dynamo.SendTx(ctx, deduper, nil, key, message); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		status, err := dedupe.StatusOf[string](ctx, deduper, dedupe.Key{Operation: "payout", ID: payout.ID})
+		status, err := dedupe.StatusOf[string](ctx, deduper, dedupe.Key{Operation: "payout", ID: key.ID})
 		if err != nil || status.State != dedupe.StateCompleted {
 			t.Errorf("got the state %v and %v, want completed", status.State, err)
 		}
@@ -125,7 +87,7 @@ func TestProducersKeyFindsTheStatusAndStopsAResend(t *testing.T) {
 		_, err = client.SendMessage(ctx, &awssqs.SendMessageInput{
 			QueueUrl: &queueURL, MessageBody: new(string(message.Body)),
 			MessageAttributes: map[string]sqstypes.MessageAttributeValue{
-				"Idempotency-Key": {DataType: new("String"), StringValue: &payout.ID},
+				"Idempotency-Key": {DataType: new("String"), StringValue: &key.ID},
 			},
 		})
 		time.Sleep(time.Minute)
@@ -155,7 +117,7 @@ func startPayoutWorker(
 	c, err := consumer.New(consumer.Config{
 		Operation: "payout", Source: source, Store: records, Recovery: dedupe.AtLeastOnce(),
 		Logger: slog.New(slog.DiscardHandler),
-		Handler: consumer.JSON(func(context.Context, *dedupe.Operation, Entry) (string, error) {
+		Handler: consumer.JSON(func(context.Context, *dedupe.Operation, struct{ Amount int }) (string, error) {
 			counts.payments.Add(1)
 			return "po_1", nil
 		}),
@@ -172,19 +134,6 @@ func startPayoutWorker(
 	return *made.QueueUrl, counts, func() { w.Stop() }
 }
 
-func TestSellerAsTheKeyLosesTomorrowsPayout(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		job, seller := newNightlyJob(t), "ann"
-		key := dedupe.Key{Operation: "request-payout", ID: seller} // Wrong: tomorrow's payout has this key too.
-		job.wantSave(key, 100, nil)
-		time.Sleep(24 * time.Hour)
-		job.wantSave(key, 100, outbox.ErrDuplicate)
-		job.wantSave(key, 250, dedupe.ErrKeyReuse)
-		job.wantPayouts(1, 1)
-	})
-}
-
 func paydayKey(seller string, payday time.Time) dedupe.Key {
 	key := dedupe.Key{Operation: "request-payout", ID: seller + ":" + payday.Format(time.DateOnly)}
 	return key
@@ -197,19 +146,8 @@ func TestPaydayInTheKeyPaysEachDayOnce(t *testing.T) {
 		job.wantSave(paydayKey("ann", today), 100, nil)
 		time.Sleep(24 * time.Hour)
 		job.wantSave(paydayKey("ann", today), 100, outbox.ErrDuplicate) // The first day's job runs again.
+		job.wantSave(paydayKey("ann", today), 250, dedupe.ErrKeyReuse)
 		job.wantSave(paydayKey("ann", today.AddDate(0, 0, 1)), 100, nil)
-		job.wantPayouts(2, 2)
-	})
-}
-
-func TestPaydayFromTheClockPaysAgainAfterMidnight(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		job := newNightlyJob(t)
-		time.Sleep(23*time.Hour + 55*time.Minute) // A bubble begins at midnight UTC.
-		job.wantSave(paydayKey("ann", time.Now().UTC()), 100, nil)
-		time.Sleep(10 * time.Minute)
-		job.wantSave(paydayKey("ann", time.Now().UTC()), 100, nil) // The same job runs again.
 		job.wantPayouts(2, 2)
 	})
 }

@@ -1,0 +1,35 @@
+package doctest_test
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
+)
+
+// This file compiles the blocks of docs/security.md.
+
+func _(r *http.Request, account struct{ ID string }) dedupe.Key {
+	key := dedupe.Key{
+		Tenant:    account.ID, // from your authentication, never from a header or the body
+		Operation: "refund",
+		ID:        r.Header.Get("Idempotency-Key"),
+	}
+	return key
+}
+
+func _(cfg *consumer.Config, secret []byte, codec results.Codec) error {
+	cfg.Dedupe.Window = 400 * 24 * time.Hour // This provider's search finds the charges of 13 months.
+
+	cfg.Dedupe.Fingerprint.Secret = secret // 32 random bytes from your secret store, the same on all workers
+	cfg.Dedupe.RedactErrors = true
+
+	storage, err := results.New(results.Config{Codec: codec})
+	if err != nil {
+		return err
+	}
+	cfg.Dedupe.Results = storage
+	return nil
+}
