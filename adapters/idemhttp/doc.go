@@ -1,6 +1,5 @@
 // Package idemhttp makes routes of a net/http server safe to retry. The client sends an Idempotency-Key header, the
-// handler runs once, and duplicates get the stored response. docs/http.md is the guide, and docs/metrics.md lists the
-// problem codes.
+// handler runs once, and duplicates get the stored response. docs/http.md is the tutorial, and lists all problem codes.
 //
 //	e, err := idemhttp.New(store, idemhttp.Config{Tenant: account}) // account says who is logged in.
 //

@@ -102,7 +102,7 @@ type attemptVerdict struct {
 	outcomeUnknown bool // the operation may have taken effect, and no response has told
 }
 
-// decideRetry judges one attempt. doubt says that an earlier attempt left the outcome unknown.
+// decideRetry applies the table in docs/http.md. doubt says that an earlier attempt left the outcome unknown.
 func (a attemptResult) decideRetry(doubt bool) attemptVerdict {
 	if a.err != nil {
 		_, untrusted := errors.AsType[*tls.CertificateVerificationError](a.err)

@@ -25,6 +25,8 @@
 //  6. If an attempt may have taken effect and no later one tells the outcome, the error is an [UnknownError].
 //     Otherwise you get the last response, whatever its status.
 //
+// docs/http.md has the whole table.
+//
 // # Timeouts
 //
 // Limit a call with its context. [net/http.Client.Timeout] replaces the Transport's error, which hides [ErrUnknown].
