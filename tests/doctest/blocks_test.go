@@ -2,9 +2,7 @@ package doctest_test
 
 import (
 	"context"
-	"net/http"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
@@ -26,18 +24,4 @@ func _(
 		return "", dedupe.Unknown(errFunctionDied)
 	}
 	return dedupe.Step(ctx, op, "refund", pay)
-}
-
-// docs/security.md.
-func _(config *consumer.Config, r *http.Request, account struct{ ID string }, secret []byte) dedupe.Key {
-	config.Dedupe.RedactErrors = true
-	config.Dedupe.LogRawKeys = true
-	config.Dedupe.Fingerprint.Secret = secret
-
-	key := dedupe.Key{
-		Tenant:    account.ID, // from your authentication, never from a header or the body
-		Operation: "refund",
-		ID:        r.Header.Get("Idempotency-Key"),
-	}
-	return key
 }
