@@ -7,18 +7,37 @@ import (
 	"testing"
 )
 
-// The diagram of docs/how-it-works.md shows the common transitions, and a table below it shows the rest.
-func TestStatesPageShowsExactlyTheRealTransitions(t *testing.T) {
+// rareTransitions are those that the diagram of docs/how-it-works.md leaves out.
+func rareTransitions() []string {
+	return []string{
+		// An operator terminates it. A job that gives up after an unknown attempt causes the first one too.
+		"in_progress → terminated", "unknown → terminated", "failed → terminated",
+		// An operator corrects a wrong import.
+		"completed → terminated",
+		// An operator allows a retry.
+		"failed → retryable", "terminated → retryable",
+		// An operator resolves it, or a stalled worker reports its success late.
+		"retryable → completed", "failed → completed", "terminated → completed",
+		// A worker cancels a first claim that got no response from the store.
+		"absent → retryable",
+		// The provider may have forgotten the key, or a stalled worker reports an unknown outcome late.
+		"retryable → unknown",
+		// A stalled worker reports a decline late, or a reconciler has voided the key and fails the operation.
+		"unknown → failed",
+	}
+}
+
+func TestDiagramAndRareTransitionsAreExactlyTheRealOnes(t *testing.T) {
 	t.Parallel()
 	documented, actual := documentedTransitions(t), actualTransitions()
 	for transition, example := range actual {
 		if !documented[transition] {
-			t.Errorf("docs/how-it-works.md lacks %s, as in %q", transition, example)
+			t.Errorf("neither docs/how-it-works.md nor rareTransitions has %s, as in %q", transition, example)
 		}
 	}
 	for transition := range documented {
 		if actual[transition] == "" {
-			t.Errorf("docs/how-it-works.md shows %s, but no event causes it", transition)
+			t.Errorf("docs/how-it-works.md or rareTransitions has %s, but no event causes it", transition)
 		}
 	}
 }
@@ -30,14 +49,12 @@ func documentedTransitions(t *testing.T) map[string]bool {
 		t.Fatal(err)
 	}
 	arrow := regexp.MustCompile(`(?m)^ +(\w+) -->\|.+\| (\w+)$`)
-	tableRow := regexp.MustCompile(`(?m)^\| ([\w, ]+) → (\w+) \|`)
 	transitions := map[string]bool{}
-	for _, pattern := range []*regexp.Regexp{arrow, tableRow} {
-		for _, match := range pattern.FindAllStringSubmatch(string(page), -1) {
-			for from := range strings.SplitSeq(match[1], ", ") {
-				transitions[from+" → "+match[2]] = true
-			}
-		}
+	for _, match := range arrow.FindAllStringSubmatch(string(page), -1) {
+		transitions[match[1]+" → "+match[2]] = true
+	}
+	for _, transition := range rareTransitions() {
+		transitions[transition] = true
 	}
 	return transitions
 }

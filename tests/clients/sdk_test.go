@@ -101,7 +101,7 @@ func TestRejectedRedirectIsNoStripeRefund(t *testing.T) {
 	b.want(t, got, unknown, 1)
 }
 
-// This is the login of docs/providers.md.
+// docs/providers.md advises this way to log in with x/oauth2.
 func TestFailedOAuthLoginProvesThatNothingWasSent(t *testing.T) {
 	t.Parallel()
 	b := newBank(t, 1, nil)

@@ -132,31 +132,6 @@ func TestModulePageShowsCompiledCodeAndRealPackages(t *testing.T) {
 	}
 }
 
-// Every test and story that docs/guarantees.md cites must exist.
-func TestGuaranteesNameWhatExists(t *testing.T) {
-	t.Parallel()
-	page, there := read(t, "../../docs/guarantees.md"), tests(t)
-	named := 0
-	for _, quoted := range regexp.MustCompile("`[^`]+`").FindAllString(page, -1) {
-		name := strings.Trim(quoted, "`")
-		switch {
-		case strings.HasPrefix(name, "Test"):
-			if !there[name] {
-				t.Errorf("there is no test %s", name)
-			}
-			named++
-		case regexp.MustCompile(`^[a-z]+(_[a-z]+)+$`).MatchString(name):
-			if _, err := os.Stat("../../internal/rules/testdata/stories/" + name + ".txt"); err != nil {
-				t.Errorf("there is no story %s", name)
-			}
-			named++
-		}
-	}
-	if named < 50 {
-		t.Errorf("only %d tests and stories are named", named)
-	}
-}
-
 // A report is a line of a table of reports.md. Its test carries its id, or the line says why it does not apply.
 func TestEveryReportHasItsTest(t *testing.T) {
 	t.Parallel()

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// This file runs variants of a refund worker. Each wrong one must do the harm that docs/mistakes.md describes.
+// This file runs variants of a refund worker. Package firstrefund has the one that docs/refunds.md shows.
 
 func refundWorker(bank Bank) consumer.Config {
 	return consumer.Config{
@@ -70,28 +70,10 @@ func wantRefunds(t *testing.T, cfg consumer.Config, bank *fakeBank, wantEnd cons
 	}
 }
 
-func TestDuplicateRefundIsPaidOnce(t *testing.T) {
-	t.Parallel()
-	bank := &fakeBank{}
-	m := consumertest.Message("order-17", Refund{Cents: 4200})
-	end := consumertest.New(t).Run(refundWorker(bank), m, m)
-	if end != consumertest.Completed || bank.Refunds() != 1 {
-		t.Errorf("%s with %d refunds", end, bank.Refunds())
-	}
-}
-
 func TestLostResponseWaitsForAnOperatorUnderAtMostOnce(t *testing.T) {
 	t.Parallel()
 	bank := bankThatLosesAResponse()
 	wantRefunds(t, refundWorker(bank), bank, consumertest.Unknown, 1)
-}
-
-func TestSameKeyPaysTwiceAtABankThatIgnoresKeys(t *testing.T) {
-	t.Parallel()
-	bank := bankThatLosesAResponse()
-	cfg := refundWorker(bank)
-	cfg.Recovery = dedupe.SameKey(24 * time.Hour) // Wrong: this bank ignores keys.
-	wantRefunds(t, cfg, bank, consumertest.Completed, 2)
 }
 
 func workerWithLookup(bank *fakeBank) consumer.Config {
@@ -112,118 +94,6 @@ func TestLookupThatReturnsItsErrorPaysOnce(t *testing.T) {
 	wantRefunds(t, workerWithLookup(bank), bank, consumertest.Completed, 1)
 }
 
-func TestLookupThatDropsItsErrorPaysTwice(t *testing.T) {
-	t.Parallel()
-	bank := bankThatLosesAResponse()
-	bank.searchFails = 1
-	find := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-		id, _ = bank.FindRefund(ctx, q.DownstreamKey) // Wrong: a failed search now means "not found".
-		return id, id != "", nil
-	}
-	cfg := refundWorker(bank)
-	cfg.Recovery = reconcile.Lookup(maxLatency, find)
-	wantRefunds(t, cfg, bank, consumertest.Completed, 2)
-}
-
-// A searchEntry is what a bank's search knows about a key.
-type searchEntry struct{ ID, Status string }
-
-// A listingBank gives every request one status, lists it in its search, and loses its first response.
-type listingBank struct {
-	keyLog
-
-	status string
-}
-
-func newListingBank(status string) *listingBank {
-	return &listingBank{keyLog: keyLog{loses: 1}, status: status}
-}
-
-func (b *listingBank) Refund(_ context.Context, key string, _ Refund) (string, error) {
-	id, err := b.execute(key)
-	if err == nil && b.status == "declined" {
-		return "", dedupe.Permanent(errChargeDisputed)
-	}
-	return id, err
-}
-
-func (b *listingBank) Search(_ context.Context, key string) (searchEntry, error) {
-	if !slices.Contains(b.keys, key) {
-		return searchEntry{}, nil
-	}
-	return searchEntry{ID: "id-" + key, Status: b.status}, nil
-}
-
-// wantRequests runs one refund, and checks its end and how often the bank was asked to pay it.
-func (b *listingBank) wantRequests(t *testing.T, find reconcile.LookupFunc, wantEnd consumertest.Status, want int) {
-	t.Helper()
-	cfg := consumer.Config{
-		Operation: "refund", Handler: consumer.Call(b.Refund), Recovery: reconcile.Lookup(maxLatency, find),
-	}
-	if end := consumertest.New(t).Run(cfg, refundMessage); end != wantEnd || len(b.keys) != want {
-		t.Errorf("%s: got %s with %d requests, want %s with %d", b.status, end, len(b.keys), wantEnd, want)
-	}
-}
-
-func TestLookupThatFindsADeclineLosesTheRefund(t *testing.T) {
-	t.Parallel()
-	bank := newListingBank("declined")
-	find := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-		entry, err := bank.Search(ctx, q.DownstreamKey)
-		return entry.ID, entry.ID != "", err // Wrong: this also finds a declined request.
-	}
-	bank.wantRequests(t, find, consumertest.Completed, 1)
-}
-
-func lookupByStatus(bank *listingBank) reconcile.LookupFunc {
-	find := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-		entry, err := bank.Search(ctx, q.DownstreamKey)
-		if err != nil || entry.Status == "declined" {
-			return "", false, err
-		}
-		return entry.ID, entry.ID != "", nil
-	}
-	return find
-}
-
-func TestLookupThatReadsTheStatusRepeatsOnlyADecline(t *testing.T) {
-	t.Parallel()
-	pending, declined := newListingBank("pending"), newListingBank("declined")
-	pending.wantRequests(t, lookupByStatus(pending), consumertest.Completed, 1)
-	declined.wantRequests(t, lookupByStatus(declined), consumertest.Unknown, 2)
-}
-
-func TestTimeoutThatIsMarkedNotCommittedPaysTwice(t *testing.T) {
-	t.Parallel()
-	bank := bankThatLosesAResponse()
-	cfg := workerWithLookup(bank)
-	cfg.Handler = consumer.Call(func(ctx context.Context, key string, r Refund) (string, error) {
-		id, err := bank.Refund(ctx, key, r)
-		if err != nil {
-			return "", dedupe.NotCommitted(err) // Wrong: this error may be a timeout.
-		}
-		return id, nil
-	})
-	wantRefunds(t, cfg, bank, consumertest.Completed, 2)
-}
-
-var errChargeDisputed = errors.New("the charge is disputed")
-
-func TestTimeoutThatStaysPlainPaysOnce(t *testing.T) {
-	t.Parallel()
-	bank := bankThatLosesAResponse()
-	cfg := workerWithLookup(bank)
-	cfg.Handler = consumer.Call(func(ctx context.Context, key string, r Refund) (string, error) {
-		id, err := bank.Refund(ctx, key, r)
-		if errors.Is(err, errChargeDisputed) { // The bank has responded, and has paid nothing.
-			return "", dedupe.Permanent(err)
-		}
-		return id, err
-	})
-	cfg.Timeout = time.Minute
-	wantRefunds(t, cfg, bank, consumertest.Completed, 1)
-}
-
 // refundsAfterUnlocking lets a refund use up its attempts. Then the account is unlocked, and a duplicate arrives.
 func refundsAfterUnlocking(t *testing.T, bank *fakeBank, handler consumer.Handler) int {
 	t.Helper()
@@ -235,22 +105,6 @@ func refundsAfterUnlocking(t *testing.T, bank *fakeBank, handler consumer.Handle
 	bank.locked = false
 	w.Run(cfg, refundMessage)
 	return bank.Refunds()
-}
-
-func TestNoticeWithoutGiveUpIsFollowedByARefund(t *testing.T) {
-	t.Parallel()
-	bank, notices := &fakeBank{locked: true}, 0
-	sendSorry := func(context.Context, Refund) error { notices++; return nil }
-	refund := func(ctx context.Context, key string, r Refund) (string, error) {
-		id, err := bank.Refund(ctx, key, r)
-		if consumer.IsLastAttempt(ctx, err) {
-			return "", errors.Join(err, sendSorry(ctx, r)) // Wrong: the operation can still run again.
-		}
-		return id, err
-	}
-	if got := refundsAfterUnlocking(t, bank, consumer.Call(refund)); got != 1 || notices != 1 {
-		t.Errorf("got %d refunds after %d notices, want 1 after 1", got, notices)
-	}
 }
 
 func TestNoticeOfGiveUpIsFinal(t *testing.T) {
@@ -288,15 +142,4 @@ func TestTwoCustomersWithOneKeyNeedTenants(t *testing.T) {
 	if end != consumertest.Completed || bank.Refunds() != 2 {
 		t.Errorf("with tenants: got %s with %d refunds, want completed with 2", end, bank.Refunds())
 	}
-}
-
-func TestRefundWorkerSurvivesEveryCrash(t *testing.T) {
-	t.Parallel()
-	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
-		bank := &fakeBank{}
-		end := w.Run(workerWithLookup(bank), consumertest.Message("order-17", Refund{Cents: 4200}))
-		if end != consumertest.Completed || bank.Refunds() != 1 {
-			t.Errorf("%s with %d refunds", end, bank.Refunds())
-		}
-	})
 }

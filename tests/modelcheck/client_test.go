@@ -64,7 +64,7 @@ func TestClientUnderEveryFault(t *testing.T) {
 	}
 }
 
-// TestClientWithoutGuarantee shows that the search finds a second effect where docs/guarantees.md says "at least once".
+// TestClientWithoutGuarantee shows that the search finds a second effect where docs/guarantees.md allows one.
 func TestClientWithoutGuarantee(t *testing.T) {
 	t.Parallel()
 	twice := ""

@@ -11,8 +11,8 @@ import (
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 
-// TestGuarantees tries every interleaving within the bounds, for each line of docs/guarantees.md. `make exhaustive`
-// does it with larger ones.
+// TestGuarantees tries every interleaving within the bounds, for each recovery of docs/guarantees.md.
+// `make exhaustive` does it with larger ones.
 func TestGuarantees(t *testing.T) {
 	t.Parallel()
 	rows := table()
@@ -100,8 +100,8 @@ func TestEndsHoldAcrossTwoDecisions(t *testing.T) {
 	}
 }
 
-// A row is a line of docs/guarantees.md, "By mode and provider": what holds, and where it says not, an invariant that
-// must be seen broken.
+// A row is a recovery with one kind of provider. Where docs/guarantees.md promises nothing, the row names an invariant
+// that must be seen broken.
 type row struct {
 	name         string
 	mode         store.RecoveryMode

@@ -15,7 +15,7 @@ import (
 // A ProviderKind says how the provider treats the idempotency key of a request.
 type ProviderKind uint8
 
-// Kinds of providers, as in docs/guarantees.md.
+// The kinds of providers.
 const (
 	IgnoresKeys ProviderKind = iota + 1 // executes every request
 	HonorsKeys                          // executes a key once

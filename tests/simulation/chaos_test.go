@@ -114,7 +114,7 @@ func table(all []row, totals []tally) string {
 	return b.String()
 }
 
-// A row is a line of docs/guarantees.md, "By recovery and provider".
+// A row is a recovery of docs/guarantees.md, with one kind of provider.
 type row struct {
 	name     string
 	recovery string

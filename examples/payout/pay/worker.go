@@ -53,12 +53,12 @@ func (s *Service) Worker(source queue.Source, records store.Store) consumer.Conf
 	}
 }
 
-func (s *Service) orderTransfer(ctx context.Context, key string, o Order) (id string, err error) {
+func (s *Service) orderTransfer(ctx context.Context, downstreamKey string, o Order) (id string, err error) {
 	// ReadOnly tells the step that these database calls are safe to repeat, and are not the payment.
 	if err := s.checkOrderPayable(provider.ReadOnly(ctx), o); err != nil {
 		return "", err
 	}
-	return s.Bank.Transfer(ctx, key, o)
+	return s.Bank.Transfer(ctx, downstreamKey, o)
 }
 
 // checkOrderPayable rejects a try that the table shows as ended. Otherwise an operator who retries a declined order

@@ -2,7 +2,8 @@
 // server closes its connection. Under AtMostOnce, a dedupe.Step stops that retry, because it could pay twice. So some
 // calls to a healthy provider don't complete, and this program counts them.
 //
-// It takes about two minutes of real time, and asserts nothing. docs/providers.md has its figures.
+// It takes about two minutes of real time, and asserts nothing. In one run, 30 of 2,000 calls became unknown
+// with an idle timeout, and 25 of 1,600 with GOAWAY. With DisableKeepAlives, none did.
 //
 //	GOWORK=off go -C tests/clients run ./price
 package main

@@ -45,15 +45,15 @@ func config(bank Bank) consumer.Config {
 
 var errDisputed = errors.New("the charge is disputed") // Your client returns this for the bank's decline.
 
-func (w refunder) refund(ctx context.Context, key string, r Refund) (string, error) {
+func (w refunder) refund(ctx context.Context, downstreamKey string, r Refund) (string, error) {
 	if r.Charge == "" || r.Cents <= 0 { // A missing or misspelled JSON field arrives as zero.
 		return "", dedupe.Permanent(errors.New("invalid refund"))
 	}
-	id, err := w.bank.Refund(ctx, key, r)
+	id, err := w.bank.Refund(ctx, downstreamKey, r)
 	if errors.Is(err, errDisputed) {
-		return "", dedupe.Permanent(err)
+		return "", dedupe.Permanent(err) // The bank said no, so nothing was paid.
 	}
-	return id, err // Any other error may have come after the payment.
+	return id, err // A timeout or a 503 can come after the payment.
 }
 
 func (w refunder) find(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {

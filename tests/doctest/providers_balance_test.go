@@ -18,7 +18,7 @@ func classifyLowBalance(r provider.Response) provider.Classification {
 	var body struct{ Code string }
 	_ = json.Unmarshal(r.Body, &body)
 	if body.Code != "BALANCE_TOO_LOW" {
-		return nil // Classify your provider's other codes here.
+		return classifyBank(r)
 	}
 	return func(err error) error { return dedupe.RetryAfter(dedupe.RetryWithNewKey(err), 90*time.Minute) }
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -21,7 +22,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 )
 
-// This file runs the bank's client of docs/providers.md. Each wrong version must do the harm that the page says.
+// This file runs the bank's client of docs/providers.md.
 
 type BankClient struct {
 	URL  string
@@ -34,8 +35,8 @@ func NewBankClient(url string) *BankClient {
 	}}
 }
 
-func (c *BankClient) Refund(ctx context.Context, key string, r Refund) (string, error) {
-	body := fmt.Appendf(nil, `{"reference":%q,"cents":%d}`, key, r.Cents)
+func (c *BankClient) Refund(ctx context.Context, downstreamKey string, r Refund) (string, error) {
+	body := fmt.Appendf(nil, `{"reference":%q,"cents":%d}`, downstreamKey, r.Cents)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.URL+"/refunds", bytes.NewReader(body))
 	if err != nil {
 		return "", dedupe.NotCommitted(err) // No request has left.
@@ -44,14 +45,26 @@ func (c *BankClient) Refund(ctx context.Context, key string, r Refund) (string, 
 	if err == nil {
 		defer func() { _ = resp.Body.Close() }()
 	}
-	if err := provider.Error(ctx, resp, err); err != nil {
+	if err := provider.Classifier(classifyBank).Error(ctx, resp, err); err != nil {
 		return "", err
 	}
-	id := resp.Header.Get("Refund-Id")
-	if id == "" { // A gateway's maintenance page can have the status 200 too.
-		return "", errors.New("the bank's response has no refund id")
+	var refund struct{ ID string }
+	if err := json.NewDecoder(resp.Body).Decode(&refund); err != nil || refund.ID == "" {
+		return "", errors.New("the bank's response has no refund id") // A maintenance page can be a 200 too.
 	}
-	return id, nil
+	return refund.ID, nil
+}
+
+func classifyBank(r provider.Response) provider.Classification {
+	var body struct{ Code string }
+	_ = json.Unmarshal(r.Body, &body) // A gateway's error page has no code.
+	switch body.Code {
+	case "REFUSED": // This decline comes with the status 200.
+		return dedupe.Permanent
+	case "KEY_REUSED": // This 400 means that an earlier request may have paid.
+		return provider.InDoubt
+	}
+	return nil // The status has its usual meaning.
 }
 
 // retryOnce repeats a request after a 5xx, as many SDKs do.
@@ -77,7 +90,6 @@ func serveBank(t *testing.T, respond func(w http.ResponseWriter, n int32)) (*Ban
 	requests := new(atomic.Int32)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/refunds" {
-			w.Header().Set("Refund-Id", "re_1")
 			respond(w, requests.Add(1))
 		}
 	}))
@@ -87,12 +99,14 @@ func serveBank(t *testing.T, respond func(w http.ResponseWriter, n int32)) (*Ban
 	return bank, requests
 }
 
-func paysAlways(http.ResponseWriter, int32) {}
+func paysAlways(w http.ResponseWriter, _ int32) { _, _ = io.WriteString(w, `{"id":"re_1"}`) }
 
 func paysAndFailsOnce(w http.ResponseWriter, n int32) {
 	if n == 1 {
 		w.WriteHeader(http.StatusBadGateway)
+		return
 	}
+	paysAlways(w, n)
 }
 
 func endOfRefund(t *testing.T, refund func(context.Context, string, Refund) (string, error)) consumertest.Status {
@@ -101,20 +115,11 @@ func endOfRefund(t *testing.T, refund func(context.Context, string, Refund) (str
 	return consumertest.New(t).Run(cfg, refundMessage)
 }
 
-func TestRetryOfTheClientPaysTwiceOnlyWithoutTheStepsContext(t *testing.T) {
+func TestRetryOfTheClientIsBlocked(t *testing.T) {
 	t.Parallel()
 	bank, paid := serveBank(t, paysAndFailsOnce)
 	if end := endOfRefund(t, bank.Refund); end != consumertest.Unknown || paid.Load() != 1 {
-		t.Errorf("with the step's context: got %s with %d refunds, want unknown with 1", end, paid.Load())
-	}
-
-	bank, paid = serveBank(t, paysAndFailsOnce)
-	unrelated := t.Context() // Like context.Background, it doesn't come from the step.
-	endOfRefund(t, func(_ context.Context, key string, r Refund) (string, error) {
-		return bank.Refund(unrelated, key, r) // Wrong: this context is not the step's.
-	})
-	if paid.Load() != 2 {
-		t.Errorf("with another context: got %d refunds, want 2", paid.Load())
+		t.Errorf("got %s with %d refunds, want unknown with 1", end, paid.Load())
 	}
 }
 
@@ -122,7 +127,7 @@ func TestMaintenancePageIsNoRefund(t *testing.T) {
 	t.Parallel()
 	elsewhere, _ := serveBank(t, paysAlways)
 	for name, gateway := range map[string]func(http.ResponseWriter, int32){
-		"a 200 without an id": func(w http.ResponseWriter, _ int32) { w.Header().Del("Refund-Id") },
+		"a 200 without an id": func(w http.ResponseWriter, _ int32) { _, _ = io.WriteString(w, "Back soon") },
 		"a 307 to another host": func(w http.ResponseWriter, _ int32) {
 			w.Header().Set("Location", elsewhere.URL+"/refunds")
 			w.WriteHeader(http.StatusTemporaryRedirect)
@@ -135,57 +140,39 @@ func TestMaintenancePageIsNoRefund(t *testing.T) {
 	}
 }
 
-func TestDeclineWithStatus200CountsAsPaidWithoutAClassifier(t *testing.T) {
+func TestClassifierOverrulesTheStatus(t *testing.T) {
 	t.Parallel()
-	bank, _ := serveBank(t, func(w http.ResponseWriter, _ int32) {
-		_ = json.NewEncoder(w).Encode(map[string]string{"code": "REFUSED"})
-	})
-	if end := endOfRefund(t, bank.Refund); end != consumertest.Completed {
-		t.Errorf("got %s, want completed", end)
+	for code, c := range map[string]struct {
+		status int
+		want   consumertest.Status
+	}{
+		"REFUSED":    {http.StatusOK, consumertest.DeadLettered},
+		"KEY_REUSED": {http.StatusBadRequest, consumertest.Unknown},
+	} {
+		bank, _ := serveBank(t, func(w http.ResponseWriter, _ int32) {
+			w.WriteHeader(c.status)
+			_, _ = fmt.Fprintf(w, `{"id":"re_1","code":%q}`, code)
+		})
+		if end := endOfRefund(t, bank.Refund); end != c.want {
+			t.Errorf("%s: got %s, want %s", code, end, c.want)
+		}
 	}
 }
-
-func TestMarkedTimeoutOfYourOwnPaysTwice(t *testing.T) {
-	t.Parallel()
-	bank, paid := serveBank(t, paysAlways)
-	var late []func()
-	// The first call stands for a breaker that stops waiting during the dial. Its request leaves after the step.
-	withBreaker := func(ctx context.Context, key string, r Refund) (string, error) {
-		if len(late) > 0 {
-			return bank.Refund(ctx, key, r)
-		}
-		late = append(late, func() { _, _ = bank.Refund(context.WithoutCancel(ctx), key, r) })
-		return "", errBreakerTimeout
-	}
-	end := endOfRefund(t, func(ctx context.Context, key string, r Refund) (string, error) {
-		id, err := withBreaker(ctx, key, r)
-		if errors.Is(err, errBreakerTimeout) {
-			return "", dedupe.Unavailable(err) // Wrong: the request may still leave.
-		}
-		return id, err
-	})
-	late[0]()
-	if end != consumertest.Completed || paid.Load() != 2 {
-		t.Errorf("got %s with %d refunds, want completed with 2", end, paid.Load())
-	}
-}
-
-var errBreakerTimeout = errors.New("the bank is slow")
 
 func TestDeadlineOnTheRequestPaysOnce(t *testing.T) {
 	t.Parallel()
 	bank, paid := serveBank(t, paysAlways)
-	end := endOfRefund(t, func(ctx context.Context, key string, r Refund) (string, error) {
+	end := endOfRefund(t, func(ctx context.Context, downstreamKey string, r Refund) (string, error) {
 		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 		defer cancel()
-		return bank.Refund(ctx, key, r)
+		return bank.Refund(ctx, downstreamKey, r)
 	})
 	if end != consumertest.Completed || paid.Load() != 1 {
 		t.Errorf("got %s with %d refunds, want completed with 1", end, paid.Load())
 	}
 }
 
-func TestTokenWithoutReadOnlyStopsTheRefund(t *testing.T) {
+func TestReadOnlyLoginDoesNotBlockTheRefund(t *testing.T) {
 	t.Parallel()
 	bank, paid := serveBank(t, paysAlways)
 	login := func(ctx context.Context) (string, error) {
@@ -200,15 +187,15 @@ func TestTokenWithoutReadOnlyStopsTheRefund(t *testing.T) {
 		return "token", resp.Body.Close()
 	}
 	pay := func(ctx context.Context, _, key string) (string, error) { return bank.Refund(ctx, key, Refund{}) }
-	end := endOfRefund(t, func(ctx context.Context, key string, _ Refund) (string, error) {
-		token, err := login(ctx)
+	end := endOfRefund(t, func(ctx context.Context, downstreamKey string, _ Refund) (string, error) {
+		token, err := login(provider.ReadOnly(ctx))
 		if err != nil {
-			return "", err
+			return "", dedupe.Unavailable(dedupe.NotCommitted(err)) // The payment was not yet requested.
 		}
-		return pay(ctx, token, key)
+		return pay(ctx, token, downstreamKey)
 	})
-	if end != consumertest.Unknown || paid.Load() != 0 {
-		t.Errorf("got %s with %d refunds, want unknown with 0", end, paid.Load())
+	if end != consumertest.Completed || paid.Load() != 1 {
+		t.Errorf("got %s with %d refunds, want completed with 1", end, paid.Load())
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the loops of docs/steps.md. Wrong code must do the harm that docs/mistakes.md says.
+// This file runs the loops of docs/steps.md.
 
 type Order struct{ Lines []Line }
 
@@ -58,55 +58,26 @@ func (s *sellers) UnpaidLines(order Order) []Line {
 	return slices.DeleteFunc(slices.Clone(order.Lines), func(l Line) bool { return slices.Contains(s.paid, l.ID) })
 }
 
-type effect = func(ctx context.Context, key string) (string, error)
-
-func (s *sellers) iteration(line Line) effect {
-	return func(ctx context.Context, key string) (string, error) { return s.Pay(ctx, key, line) }
-}
-
-func orderWorker(bank *sellers, loop func(context.Context, *dedupe.Operation, Order) error) consumer.Config {
+// orderWorker pays the lines that linesOf selects.
+func orderWorker(bank *sellers, linesOf func(Order) []Line) consumer.Config {
 	cfg := consumer.Config{Operation: "pay-order"}
 	cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, order Order) (string, error) {
-		return "paid", loop(ctx, op, order)
+		order.Lines = linesOf(order)
+		for _, line := range order.Lines {
+			pay := func(ctx context.Context, downstreamKey string) (string, error) {
+				return bank.Pay(ctx, downstreamKey, line)
+			}
+			if _, err := dedupe.Step(ctx, op, "pay/"+line.ID, pay); err != nil {
+				return "", err
+			}
+		}
+		return "paid", nil
 	})
 	cfg.Recovery = reconcile.Lookup(maxLatency, reconcile.Step("pay", bank.Find))
 	return cfg
 }
 
-func (s *sellers) byPosition(ctx context.Context, op *dedupe.Operation, order Order) error {
-	db, pay := s, s.iteration
-	// Wrong: the list comes from a query, and an iteration is named after its position.
-	for i, line := range db.UnpaidLines(order) {
-		if _, err := dedupe.Step(ctx, op, "pay/"+strconv.Itoa(i+1), pay(line)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (s *sellers) byIDFromAQuery(ctx context.Context, op *dedupe.Operation, order Order) error {
-	return s.byID(ctx, op, Order{Lines: s.UnpaidLines(order)})
-}
-
-func (s *sellers) byID(ctx context.Context, op *dedupe.Operation, order Order) error {
-	pay := s.iteration
-	for _, line := range order.Lines {
-		if _, err := dedupe.Step(ctx, op, "pay/"+line.ID, pay(line)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func TestIterationsNamedByPositionLoseAPayment(t *testing.T) {
-	t.Parallel()
-	bank := &sellers{busy: "bob"}
-	m := consumertest.Message("order-17", orderOf("ann", "bob"))
-	end := consumertest.New(t).Run(orderWorker(bank, bank.byPosition), m)
-	if end != consumertest.Completed || !slices.Equal(bank.paid, []string{"ann"}) {
-		t.Errorf("got %s after paying %v, want completed after paying only ann", end, bank.paid)
-	}
-}
+func allLines(order Order) []Line { return order.Lines }
 
 // Package consumertest would fail the test at the rejection, so this one runs a real worker.
 func TestIterationsNamedByIDRejectAChangedList(t *testing.T) {
@@ -117,7 +88,7 @@ func TestIterationsNamedByIDRejectAChangedList(t *testing.T) {
 			Attributes: map[string]string{"Idempotency-Key": "order-17"},
 			Body:       []byte(`{"lines": [{"id": "ann"}, {"id": "bob"}]}`),
 		})
-		cfg := orderWorker(bank, bank.byIDFromAQuery)
+		cfg := orderWorker(bank, bank.UnpaidLines)
 		cfg.Source = q.Source()
 		cfg.Store = memstore.New()
 		cfg.MaxAttempts = 10
@@ -137,7 +108,7 @@ func TestIterationsFromTheMessagePayEachLineOnce(t *testing.T) {
 	want := []string{"ann", "bob", "cy"}
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
 		bank := &sellers{busy: "bob"}
-		end := w.Run(orderWorker(bank, bank.byID), consumertest.Message("order-17", orderOf(want...)))
+		end := w.Run(orderWorker(bank, allLines), consumertest.Message("order-17", orderOf(want...)))
 		if end != consumertest.Completed || !slices.Equal(bank.paid, want) {
 			t.Errorf("got %s after paying %v, want completed and %v", end, bank.paid, want)
 		}

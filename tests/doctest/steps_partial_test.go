@@ -150,7 +150,8 @@ func TestOutageOfTheBankLeavesFewHolds(t *testing.T) {
 	for _, outage := range []time.Duration{time.Minute, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newTwoStepPayouts(dedupe.Unavailable(errors.New("the bank is down")))
-			p.cfg.MaxPartial = 50
+			cfg := &p.cfg
+			cfg.MaxPartial = 50
 			for i := range 400 {
 				p.send(strconv.Itoa(i), time.Now())
 			}

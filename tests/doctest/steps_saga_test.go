@@ -59,27 +59,27 @@ func (s *licenseShop) Buy(_ context.Context, key, _ string) (string, error) {
 func signUp(accounts *accountService, shop *licenseShop) consumer.Config {
 	cfg := consumer.Config{Operation: "sign-up"}
 	cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, s SignUp) (string, error) {
-		account, err := dedupe.Step(ctx, op, "account", func(ctx context.Context, key string) (string, error) {
-			return accounts.Open(ctx, key, s.Customer)
+		account, err := dedupe.Step(ctx, op, "open", func(ctx context.Context, downstreamKey string) (string, error) {
+			return accounts.Open(ctx, downstreamKey, s.Customer)
 		})
 		if err != nil {
 			return "", err
 		}
-		license, err := dedupe.Step(ctx, op, "license", func(ctx context.Context, key string) (string, error) {
-			return shop.Buy(ctx, key, account)
+		license, err := dedupe.Step(ctx, op, "buy", func(ctx context.Context, downstreamKey string) (string, error) {
+			return shop.Buy(ctx, downstreamKey, account)
 		})
 		if errors.Is(err, dedupe.ErrDeclined) { // Any other error may hide a license that was bought.
-			_, err = dedupe.Step(ctx, op, "close-account", func(ctx context.Context, key string) (string, error) {
-				return accounts.Close(ctx, key, account)
+			_, err = dedupe.Step(ctx, op, "close", func(ctx context.Context, downstreamKey string) (string, error) {
+				return accounts.Close(ctx, downstreamKey, account)
 			})
 			return "declined", err
 		}
 		return license, err
 	})
 	cfg.Recovery = reconcile.Lookup(maxLatency,
-		reconcile.SameKey("account", time.Hour), // This provider remembers a key for an hour.
-		reconcile.Step("license", shop.Find),
-		reconcile.SameKey("close-account", time.Hour),
+		reconcile.SameKey("open", time.Hour), // This provider remembers a key for an hour.
+		reconcile.Step("buy", shop.Find),
+		reconcile.SameKey("close", time.Hour),
 	)
 	return cfg
 }
