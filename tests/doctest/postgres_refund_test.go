@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
-// docs/postgres.md and docs/steps.md.
+// docs/postgres.md.
 func refundRowWorker(pool *pgxpool.Pool, bank Bank) consumer.Config {
 	cfg := consumer.Config{Operation: "refund", Store: postgres.New(pool)}
 	cfg.Recovery = reconcile.Lookup(2*time.Minute, reconcile.Step("pay", bank.Find))

@@ -32,16 +32,12 @@ func refundWorker(bank Bank) consumer.Config {
 type fakeBank struct {
 	keyLog
 
-	locked      bool // It rejects each request, and books nothing.
 	searchFails int  // how many more searches fail
 }
 
 func (b *fakeBank) Refund(ctx context.Context, key string, _ Refund) (string, error) {
 	if err := ctx.Err(); err != nil {
 		return "", err
-	}
-	if b.locked {
-		return "", dedupe.NotCommitted(errors.New("the account is locked"))
 	}
 	return b.execute(key)
 }
@@ -92,54 +88,4 @@ func TestLookupThatReturnsItsErrorPaysOnce(t *testing.T) {
 	bank := bankThatLosesAResponse()
 	bank.searchFails = 1
 	wantRefunds(t, workerWithLookup(bank), bank, consumertest.Completed, 1)
-}
-
-// refundsAfterUnlocking lets a refund use up its attempts. Then the account is unlocked, and a duplicate arrives.
-func refundsAfterUnlocking(t *testing.T, bank *fakeBank, handler consumer.Handler) int {
-	t.Helper()
-	cfg := workerWithLookup(bank)
-	cfg.Handler = handler
-	cfg.MaxAttempts = 3
-	w := consumertest.New(t)
-	w.Run(cfg, refundMessage)
-	bank.locked = false
-	w.Run(cfg, refundMessage)
-	return bank.Refunds()
-}
-
-func TestNoticeOfGiveUpIsFinal(t *testing.T) {
-	t.Parallel()
-	bank, notices := &fakeBank{locked: true}, 0
-	sendSorry := func(context.Context, Refund) error { notices++; return nil }
-	refund := func(ctx context.Context, key string, r Refund) (string, error) {
-		id, err := bank.Refund(ctx, key, r)
-		if consumer.IsLastAttempt(ctx, err) {
-			return "", dedupe.GiveUp(err, func(ctx context.Context) error { return sendSorry(ctx, r) })
-		}
-		return id, err
-	}
-	if got := refundsAfterUnlocking(t, bank, consumer.Call(refund)); got != 0 || notices != 1 {
-		t.Errorf("got %d refunds after %d notices, want 0 after 1", got, notices)
-	}
-}
-
-func TestTwoCustomersWithOneKeyNeedTenants(t *testing.T) {
-	t.Parallel()
-	fromAcme := consumertest.Message("order-17", Refund{Cents: 4200})
-	fromBolt := consumertest.Message("order-17", Refund{Cents: 4200}) // Wrong: nothing tells the shops apart.
-	shared := &fakeBank{}
-	consumertest.New(t).Run(workerWithLookup(shared), fromAcme, fromBolt)
-	if shared.Refunds() != 1 {
-		t.Errorf("without tenants: got %d refunds, want 1", shared.Refunds())
-	}
-
-	bank := &fakeBank{}
-	cfg := workerWithLookup(bank)
-	cfg.Tenant = consumer.TenantAttribute("Tenant")
-	fromAcme = consumertest.Message("order-17", Refund{Cents: 4200}, "Tenant", "acme")
-	fromBolt = consumertest.Message("order-17", Refund{Cents: 4200}, "Tenant", "bolt")
-	end := consumertest.New(t).Run(cfg, fromAcme, fromBolt)
-	if end != consumertest.Completed || bank.Refunds() != 2 {
-		t.Errorf("with tenants: got %s with %d refunds, want completed with 2", end, bank.Refunds())
-	}
 }

@@ -76,7 +76,7 @@ func TestHoldIsEitherTransferredOrReleasedAfterEveryCrash(t *testing.T) {
 	})
 }
 
-func TestSecondOperationCapturesAHoldOnceIfItKeepsTheTimeAndTenant(t *testing.T) {
+func TestSecondOperationCapturesAHoldOnce(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		delay    time.Duration // between the poll and the webhook
