@@ -32,7 +32,7 @@ func refundWorker(bank Bank) consumer.Config {
 type fakeBank struct {
 	keyLog
 
-	searchFails int  // how many more searches fail
+	searchFails int // how many more searches fail
 }
 
 func (b *fakeBank) Refund(ctx context.Context, key string, _ Refund) (string, error) {

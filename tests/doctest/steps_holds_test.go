@@ -83,8 +83,8 @@ func TestSecondOperationCapturesAHoldOnce(t *testing.T) {
 		end      consumertest.Status
 		captures int
 	}{
-		"webhook after the poll":    {time.Hour, consumertest.Completed, 1},
-		"webhook after the window":  {longerThanPayoutWindow, consumertest.DeadLettered, 1},
+		"webhook after the poll":   {time.Hour, consumertest.Completed, 1},
+		"webhook after the window": {longerThanPayoutWindow, consumertest.DeadLettered, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			captures, w, createdAt := &keyLog{}, consumertest.New(t), time.Now()
