@@ -2,9 +2,9 @@ package firstrefund //nolint:testpackage // It runs the unexported worker.
 
 import (
 	"context"
+	"log/slog"
 	"testing"
 
-	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -35,15 +35,19 @@ func TestOnlyACertainDeclineInvitesANewOrder(t *testing.T) {
 		"Your refund was not paid. You can request it again.": &failingBank{},
 		"Your refund is on its way.":                          &failingBank{timeouts: 1},
 	} {
-		cfg, w := config(bank), consumertest.New(t)
-		cfg.Store = memstore.New()
-		w.UseConfiguredStore = true
-		w.Run(cfg, consumertest.Message("refund-17", Refund{Charge: "ch_1", Cents: 4200}))
-		client, err := dedupe.NewClient(cfg.Store, dedupe.Config{})
+		client, err := dedupe.NewClient(memstore.New(), dedupe.Config{Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := statusText(t.Context(), client, "refund-17"); got != want || err != nil {
+		pay := func(ctx context.Context, downstreamKey string) (string, error) {
+			return refunder{bank}.refund(ctx, downstreamKey, Refund{Charge: "ch_1", Cents: 4200})
+		}
+		key := dedupe.Key{Operation: "refund", ID: "refund-17"}
+		_, _ = dedupe.Do(t.Context(), client, key, []byte(`{}`), config(bank).Recovery,
+			func(ctx context.Context, op *dedupe.Operation) (string, error) {
+				return dedupe.Step(ctx, op, "refund", pay)
+			})
+		if got, err := statusText(t.Context(), client, key.ID); got != want || err != nil {
 			t.Errorf("got %q and %v, want %q", got, err, want)
 		}
 	}
