@@ -1,0 +1,54 @@
+package firstrefund //nolint:testpackage // It runs the unexported worker.
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store/memstore"
+)
+
+func statusText(ctx context.Context, client *dedupe.Client, key string) (string, error) {
+	status, err := dedupe.StatusOf[string](ctx, client, dedupe.Key{Operation: "refund", ID: key})
+	if err != nil {
+		return "", err
+	}
+	switch status.State {
+	case dedupe.StateCompleted:
+		return "We have sent your refund.", nil
+	case dedupe.StateFailed: // No other state allows a new order.
+		return "Your refund was not paid. You can request it again.", nil
+	case dedupe.StateTerminated, dedupe.StatePartial, dedupe.StateDeclined:
+		return "Please contact us.", nil
+	case dedupe.StateNotSeen: // The message is still queued, or the record has expired.
+		return "We have no news about your refund.", nil
+	default:
+		return "Your refund is on its way.", nil
+	}
+}
+
+func TestOnlyACertainDeclineInvitesANewOrder(t *testing.T) {
+	t.Parallel()
+	for want, bank := range map[string]Bank{
+		"We have sent your refund.":                           &fakeBank{},
+		"Your refund was not paid. You can request it again.": &failingBank{},
+		"Your refund is on its way.":                          &failingBank{timeouts: 1},
+	} {
+		client, err := dedupe.NewClient(memstore.New(), dedupe.Config{Logger: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		pay := func(ctx context.Context, downstreamKey string) (string, error) {
+			return refunder{bank}.refund(ctx, downstreamKey, Refund{Charge: "ch_1", Cents: 4200})
+		}
+		key := dedupe.Key{Operation: "refund", ID: "refund-17"}
+		_, _ = dedupe.Do(t.Context(), client, key, []byte(`{}`), config(bank).Recovery,
+			func(ctx context.Context, op *dedupe.Operation) (string, error) {
+				return dedupe.Step(ctx, op, "refund", pay)
+			})
+		if got, err := statusText(t.Context(), client, key.ID); got != want || err != nil {
+			t.Errorf("got %q and %v, want %q", got, err, want)
+		}
+	}
+}
