@@ -140,7 +140,10 @@ func setUUIDVersion(id uuid.UUID, version byte) uuid.UUID {
 	return id
 }
 
-// Store keeps the keys of pending operations.
+// A Store keeps the keys of unfinished operations, for [For]. [FileStore] is one.
+//
+// In SQL, make the operation's name the primary key. LoadOrSave is then an INSERT with ON CONFLICT DO NOTHING, followed
+// by a SELECT. Commit before you return, and read from the primary, because a replica may not have the row yet.
 type Store interface {
 	// LoadOrSave returns the first key saved for operation. If there is none, it saves and returns candidate. The key
 	// must survive a crash of the machine. Concurrent calls must return the same key, even from different processes.
@@ -148,9 +151,11 @@ type Store interface {
 	LoadOrSave(ctx context.Context, operation, candidate string) (key string, err error)
 }
 
-// For returns the key of a pending operation. Every attempt gets the same key, even after a restart. The first call
-// generates the key with maker, or [New] if maker is nil, and saves it before returning. After an error, send nothing.
-// It is safe to call For again.
+// For returns the key of an operation, which is the same for every attempt, even after a restart. The first call
+// generates it with maker, or [New] if maker is nil, and saves it before returning.
+//
+// Name the operation by your own id for the work, such as a primary key, and never by the attempt or the process. After
+// an error, send nothing. It is safe to call For again.
 func For(ctx context.Context, store Store, operation string, maker func() (string, error)) (string, error) {
 	if store == nil {
 		return "", errors.New("keys: no Store; use NewFileStore or a table of your own")

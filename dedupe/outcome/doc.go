@@ -1,6 +1,11 @@
-// Package outcome defines the outcomes and incidents that a dedupe.Transition or a consumer.Event reports.
-// An outcome is the client's decision, and an incident is an anomaly that it noticed.
-// Import the package to keep your own metrics.
+// Package outcome defines the outcomes and incidents that a dedupe.Transition or a consumer.Event reports. Import it to
+// keep your own metrics:
+//
+//	cfg.Observe = func(_ context.Context, t dedupe.Transition) {
+//		if t.Outcome == outcome.Skipped {
+//			duplicates.Add(1)
+//		}
+//	}
 //
 // It also declares three error types that package dedupe exports, as io/fs does for os. Use their names in dedupe.
 //

@@ -38,18 +38,18 @@ const (
 	// IncidentContradicted means that the late result of a worker that was presumed dead differs from what a lookup or
 	// an operator has decided meanwhile.
 	IncidentContradicted
-	// IncidentEffectByLostOwner means that a worker reports an effect of an operation that it no longer owns.
+	// IncidentEffectByLostOwner means that a worker reports a side effect of an operation that it no longer owns.
 	IncidentEffectByLostOwner
-	// IncidentNoStep means that a handler completed without calling dedupe.Step, although its recovery prevents only
-	// repeats of effects inside steps. So a crash could repeat its effects.
-	// It is not reported once the operation has completed with a step in this process.
+	// IncidentNoStep means that a handler completed without calling dedupe.Step, although its recovery protects only
+	// steps. So a crash could repeat its side effects. It is not reported once an operation of that name has completed
+	// with a step in this process.
 	IncidentNoStep
 	// IncidentNeverRedelivered means that no message came to run a retryable operation again.
 	IncidentNeverRedelivered
-	// IncidentLongOutage means that an operation was flagged for operators, after a provider outage of four hours.
+	// IncidentLongOutage means that an operation needs attention, because its provider has been down for four hours.
 	IncidentLongOutage
-	// IncidentLastStepDeclined means that a handler has caught a provider's permanent rejection of a step and
-	// succeeded, with no completed step after it. So the operation counts as completed, but may not have paid.
+	// IncidentLastStepDeclined means that a handler has caught a decline and succeeded, with no completed step after
+	// it. So the operation has ended, but may not have paid.
 	IncidentLastStepDeclined
 	// IncidentOutcomeUnknown means that an operation has stopped until a lookup or an operator resolves its outcome.
 	// It is not reported for an unknown outcome that the recovery simply retries, as SameKey does.

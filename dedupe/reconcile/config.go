@@ -13,45 +13,43 @@ import (
 // Nobody then finds a record whose message is gone.
 const NeverScan time.Duration = -1
 
-// Config holds the settings of a [Reconciler]. A zero value means the default.
-// The waits between lookups follow from the client's Lease: see [dedupe.Config].
-//
-// A reconciler finds unknown outcomes on the attention list, the store's index of unresolved operations, and looks them
-// up at the provider. It also scans the table for stuck records that are not on that list. It reports
-// [KindNeedsAttention] for a record that needs an operator because no lookup is possible, or because no message came to
-// retry it.
+// Config holds the settings of a [Reconciler]. A zero value means the default. The waits between lookups follow from
+// the client's Lease.
 type Config struct {
-	// LookupTimeout ends a lookup that hangs, and also the sending of outbox messages. Raise it if your
-	// provider's search is slow: a lookup that runs out of time has no result, but counts. Default 30 s.
+	// LookupTimeout is how long one lookup, or one sending of outbox messages, may take. Raise it if your provider's
+	// search is slow. A lookup that runs out of time has no result, but counts toward MaxLookups.
 	//
-	// So that lookups of a record never overlap, they are at least LookupTimeout + 15 s + 2 × MaxClockSkew apart.
+	// The default is 30 s.
 	LookupTimeout time.Duration
-	// MaxLookups is the number of lookups after which a record is left to operators. Lower it to bring in an operator
-	// sooner. Raise it if your provider's search can be down for longer. Default 30. The default lasts about a day.
+	// MaxLookups is how often an unknown outcome is looked up before it is left to an operator, with [KindGivenUp].
+	// Raise it if your provider's search can be down for long.
 	//
-	// The record then stays unknown and on the attention list, and the reconciler reports [KindGivenUp].
-	// Every lookup counts, even if a stop, a crash or a store error cuts the lookup off.
-	// The command line and the console do not know this setting, so they assume the default.
+	// The command line and the console don't know this setting, so they assume the default.
+	//
+	// The default is 30. That lasts about a day.
 	MaxLookups int
 
 	// ScanInterval is how often all records are scanned. Only the scan finds an operation whose worker and message are
-	// both gone. Default: every hour up to 360,000 records, then as often as 100 records a second allow, and once a day
+	// both gone. [NeverScan] turns it off.
+	//
+	// Set it to find those operations sooner, or to pay for fewer reads. On a large table, an hour costs 24 times as
+	// much as the default.
+	//
+	// The default is every hour up to 360,000 records, then as often as 100 records a second allow, and once a day
 	// above 7.2 million records.
-	//
-	// Set it to find those operations sooner, or to pay for fewer reads. The scan then reads as fast as that takes,
-	// so on a large table an hour costs 24 times as much as the default. [NeverScan] turns the scan off.
 	ScanInterval time.Duration
-	// ScanRate caps the records that the scan reads per second, also in the bursts of [Reconciler.RunOnce]. Set it if
-	// the table has little read capacity to spare. If it is too low, you get [KindScanLate].
-	// Default: a quarter of a DynamoDB table's provisioned or maximum read capacity, and otherwise no cap.
+	// ScanRate is the most records that the scan reads in a second. Set it, to the same value in every process, if the
+	// table has little read capacity to spare. If it is too low, you get [KindScanLate].
 	//
-	// Processes that share a scan should have the same cap, because any of them may be the one that scans.
 	// DynamoDB bills half a read unit per 4 KiB, so 100 records of 1 KiB cost 13 units.
+	//
+	// The default is a quarter of a DynamoDB table's provisioned or maximum read capacity, and otherwise no limit.
 	ScanRate int
 
 	// Observe gets every [Event]. Set it to keep your own metrics, or to tell an operator of [KindGivenUp] and
-	// [KindNeedsAttention]. Default: none, and events only go to the client's logger.
-	// It is called from many goroutines and must not block.
+	// [KindNeedsAttention]. It is called concurrently, and must not block.
+	//
+	// By default events only go to the client's logger.
 	Observe func(ctx context.Context, e Event)
 }
 

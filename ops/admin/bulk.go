@@ -25,9 +25,10 @@ type KeyList struct {
 	// AsOf is when the list was made. A record that has run or was decided since is skipped, so the same list never
 	// retries an operation twice. Keep the time with the list, and never replace it with the current time.
 	AsOf time.Time
-	// Step is the step that you have asked the provider about. [ActionAllowRetry] skips a record if another step is in
-	// doubt. "pay/*" stands for any iteration of the loop "pay".
-	// Default: the operation's name, which is the step of a consumer.Call.
+	// Step is the step that you have asked the provider about. [ActionAllowRetry] skips a record if the outcome of
+	// another step is unknown. "pay/*" stands for any iteration of the loop "pay".
+	//
+	// The default is the operation's name, which is the step of a consumer.Call.
 	Step string
 }
 
@@ -37,8 +38,9 @@ type ExhaustedFilter struct {
 
 	// OlderThan spares recent jobs, which somebody may still want to redrive. It counts from the last claim.
 	OlderThan time.Duration
-	// Limit is the maximum number of jobs to take; default 1,000.
-	// Skipped records don't count, so they cannot block the rest.
+	// Limit is the most jobs to take, not counting the skipped ones.
+	//
+	// The default is 1,000.
 	Limit int
 }
 
@@ -87,24 +89,22 @@ func (b BulkDecision) toTriage() triage.BulkDecision {
 	return bulk
 }
 
-// PlanBulk previews a decision for each key of a list, at one read each. A repeated key counts once.
-// An empty list or a malformed key is an error.
+// PlanBulk previews a decision for each key of a list, at one read each. A repeated key counts once. An empty list or a
+// malformed key is an error.
 //
-// The decision cannot have a Step, which needs the provider's id of each single payment.
-// Leave Revision, Result and Verified unset, because they describe one record that you have checked. So a bulk
-// termination skips each record that is in doubt or partially completed. A bulk retry takes a record in doubt only from
-// a list of [dedupe.StateUnknown], so make that list from the provider's response.
+// Leave the decision's Step, Revision, Result and Verified unset, because they describe one record that you have
+// checked. So a bulk termination skips each record that is unknown or partially completed.
+//
+// A bulk retry takes an unknown record only from a list of [dedupe.StateUnknown]. Make that list from the provider's
+// response, or the retry could pay twice.
 func (c *Client) PlanBulk(ctx context.Context, list KeyList, d Decision, opts BatchOptions) (BulkDecision, error) {
 	plan, err := c.triageClient().PlanBulk(ctx, triage.BulkKeyList(list), d.toTriage(),
 		triage.RateAndProgressOptions(opts))
 	return bulkDecisionFromTriage(plan), err
 }
 
-// PlanExhausted previews the termination of one operation's records that are listed as exhausted, the longest waiting
-// first. Until its record expires, a terminated operation does not run again unless an operator allows a retry.
-//
-// It skips every record that is partially completed, in doubt or running, or has unsent messages. A plain error under
-// [dedupe.AtLeastOnce] is not in doubt, because that recovery declares a repeat harmless.
+// PlanExhausted previews the termination of one operation's exhausted records, the longest waiting first. It skips
+// those that are partially completed, unknown or running, or have unsent messages.
 //
 // On DynamoDB it costs 16 index queries, and one read for each record of the scope that needs attention, up to the
 // limit.

@@ -42,20 +42,24 @@ type Statement struct {
 
 	Lines []StatementLine // of one export or several, which may overlap: see [ReadStatement]
 
-	// Steps are the steps that these providers perform. Set it if the handler has other steps too.
-	// Only these steps can be missing. "pay" covers each iteration "pay/<id>".
-	// Default: each step that a line belongs to, or all steps if there is none.
+	// Steps are the steps that these providers perform, and the only ones that can be missing. Set it if the handler
+	// has other steps too. "pay" covers each iteration "pay/<id>".
+	//
+	// The default is each step that a line belongs to, or all steps if there is none.
 	Steps []string
 	// From and To say that the lines are complete from From until before To. Only a step in that period can be missing.
 	// Without both, Compare guesses a period from the lines' records, and returns [ErrInconclusive].
 	From, To time.Time
-	// MaxLatency is how long a request can take to show in a statement. Raise it if the provider books in batches,
-	// or recent payments are reported as missing. Default: one hour.
+	// MaxLatency is how long a request can take to show in a statement. Raise it if the provider books in batches, or
+	// recent payments are reported as missing.
+	//
+	// The default is one hour.
 	MaxLatency time.Duration
 
-	// ScanRate is the maximum number of records to read per second.
-	// Raise it if a database or a provisioned table has capacity to spare.
-	// Default: 5,000, or more on on-demand DynamoDB. See docs/reconciliation.md.
+	// ScanRate is the most records to read in a second. Raise it if a database or a provisioned table has capacity to
+	// spare.
+	//
+	// The default is 5,000, or more on on-demand DynamoDB.
 	ScanRate float64
 	// Progress, if set, is called before the scan, and after each page or error, on the goroutine that called Compare.
 	Progress func(ScanProgress)
@@ -101,8 +105,8 @@ type Comparison struct {
 	Discrepancies []Discrepancy // by kind, and then by key
 
 	Matched int // steps that were booked once, as their records say
-	// Unresolved are the steps that were booked once, and are still running or in doubt. They have no Kind.
-	// Never allow their retry: the statement shows that they have paid already.
+	// Unresolved are the steps that were booked once, and are still running or unknown. They have no Kind. Never allow
+	// their retry: the statement shows that they have paid already.
 	Unresolved []Discrepancy
 
 	// OutOfScope counts the lines that belong to another operation or tenant. They are not compared.
@@ -113,10 +117,9 @@ type Comparison struct {
 	// RepeatedLines counts the lines that have the id of an earlier line of their step. They count as the same booking.
 	RepeatedLines int
 
-	// Steps, From and To say where missing effects were looked for: in these steps, if they began and ended in this
-	// period. It is shorter than the statement's, whose boundaries are uncertain.
-	// The times are zero if nothing is left of it.
-	// No Steps means all steps.
+	// Steps, From and To say where missing payments were looked for: in these steps, if they began and ended in this
+	// period. No Steps means all steps. The period is shorter than the statement's, whose boundaries are uncertain. The
+	// times are zero if nothing is left of it.
 	Steps    []string
 	From, To time.Time
 	// Unchecked counts the steps that took effect and have no line, but are too recent to be called missing.
@@ -128,24 +131,16 @@ type Comparison struct {
 	Imported int // those of InScope that an operator has imported. They lack steps, so lines of loops are NoRecord.
 }
 
-// Compare checks a statement against the records, and changes nothing. It matches a line by every key that a step has
-// had, and otherwise by the provider's id. A step that is running or in doubt differs only if it was booked twice.
-// docs/reconciliation.md says what a comparison cannot see.
+// Compare checks a provider's statement against the records, and changes nothing. It matches each line to a step by its
+// downstream key, or else by the provider's id. Get the statement first, so that no line is newer than its record.
 //
-// Statement and records agree only if there is no error and no discrepancy.
-// A comparison that has checked too little must not look like agreement. So Compare returns [ErrInconclusive], together
-// with the discrepancies that it has found, unless all of this holds:
-//   - The statement has a period that has ended.
-//   - If steps are too recent to check, a whole day before them was checked, and some step has a line.
-//   - If a step has both a payment and a decline, it is clear whether the decline came first or undid the payment.
-//   - The payments are not all older than the period. All attempts of a completed step lie in this period, or in an
-//     equally long one on an earlier day. Otherwise no daily comparison would see both halves of a double payment.
-//   - The records have the operation, the tenant and the steps.
-//   - Each line that names a step's downstream key or id, in any cell, has a [LineStatus].
+// Statement and records agree only if there is no error and no discrepancy. If Compare could check too little, it
+// returns [ErrInconclusive] with the discrepancies that it has found, and the error says what to change. For example,
+// the statement may lack a period, or a line's [LineStatus]. See docs/reconciliation.md.
 //
-// Get the statement first, so that no line is newer than its record. Compare scans the whole store once. On DynamoDB
-// that costs half a read unit for each 4 KiB. Once the scan is in progress, it retries errors for ten minutes.
-// Memory grows with the lines and the discrepancies. A large table also needs space in [os.TempDir].
+// Compare scans the whole store once. On DynamoDB that costs half a read unit for each 4 KiB. Once the scan has begun,
+// it retries errors for ten minutes. Memory grows with the lines and the discrepancies, and a large table also needs
+// space in [os.TempDir].
 func (c *Client) Compare(ctx context.Context, s Statement) (Comparison, error) {
 	if err := s.validate(); err != nil {
 		return Comparison{}, err

@@ -38,17 +38,15 @@ type PaymentReport struct {
 	// Compensated operations have a booked compensation. Their other steps must never run: a hold, say, is gone.
 	Compensated []PartialOperation
 
-	// Discrepancies are the steps that were booked twice, as [Duplicate], and the lines that belong to no operation,
-	// as [NoRecord].
-	// An operation with a [Returned] step, whose payment may have been reversed, is in none of the lists above.
-	// Explain each NoRecord before you trust Unpaid: the operation may lack a step, or have a misspelled key.
+	// Discrepancies are the steps that were booked twice, as [Duplicate], and the lines that belong to no operation, as
+	// [NoRecord]. Explain each NoRecord before you trust Unpaid: the operation may lack a step, or have a misspelled
+	// key. An operation with a [Returned] step is in none of the lists above.
 	Discrepancies  []Discrepancy
 	UnrelatedLines []StatementLine // lines without a step's key, such as payments by hand; see [Comparison]
 }
 
-// A PartialOperation has some of its steps in the statements. BookedSteps may be empty, if a step's key appears only in
-// an ignored line, such as a fee, or in the payment of another key. Such a mention proves no payment, but makes it
-// unsafe to report the operation as unpaid.
+// A PartialOperation has some of its steps in the statements. BookedSteps is empty if a step's key is only mentioned,
+// for example in a fee. That proves no payment, but makes it unsafe to call the operation unpaid.
 type PartialOperation struct {
 	Key                        dedupe.Key
 	BookedSteps, UnbookedSteps []string

@@ -34,18 +34,22 @@ type Redriver struct {
 	FIFO        bool          // dead letters arrive in order, and a held one hides the rest of its group
 }
 
-// Routing tells the console and the command line which operations a queue's worker serves.
-//
-// A dead letter usually names its record, because a worker wrote it. It doesn't if SQS moved it, or if the worker knew
-// no route for it. The tools then read a record only if Routing gives the dead letter's operation.
-// They never guess, because two operations can have the same key.
+// Routing tells the console and the command line which operations a queue's worker serves. They need it to find the
+// record of a dead letter that doesn't name it, such as one that SQS has moved. They never guess, because two
+// operations can have the same key.
 type Routing struct {
 	// Operations are the worker's operations. A dead letter belongs to one if its attribute Operation-Name has that
-	// name. Default: none.
+	// name.
+	//
+	// The default is none.
 	Operations []string
-	// Types gives the operation of each other value of Operation-Name, as consumer.Route.Types does. Default: none.
+	// Types gives the operation of each other value of Operation-Name, as consumer.Route.Types does.
+	//
+	// The default is none.
 	Types map[string]string
 	// DefaultOperation is the operation of the dead letters without Operation-Name. Set it if the worker has no routes.
-	// Leave it empty if the worker has a RoutingKey, which the tools cannot read. Default: none.
+	// Leave it empty if the worker has a RoutingKey, which the tools cannot read.
+	//
+	// The default is none.
 	DefaultOperation string
 }

@@ -114,12 +114,11 @@ var (
 	scientificNotationPattern = regexp.MustCompile(`^\d([.,]\d+)?[Ee]\+\d+$`)
 )
 
-// ReadStatement reads a statement in CSV. file names it in lines and errors. It returns titles and footers as lines
-// too, because what looks like one may name a payment, and only the comparison with the records can tell. So pass on
-// all lines. Give each export its own name.
+// ReadStatement reads a statement in CSV. file names it in lines and errors, so give each export its own name. Pass on
+// all lines that it returns, because what looks like a title or a footer may name a payment.
 //
-// The header is the first line that has all the columns. It shows the separator: a comma, a semicolon, a tab or a bar.
-// If a row is malformed, or the file seems to be cut short, ReadStatement returns only an error.
+// The header is the first line that has all the columns. The separator may be a comma, a semicolon, a tab or a bar. If
+// a row is malformed, or the file seems to be cut short, ReadStatement returns only an error.
 func ReadStatement(file string, r io.Reader, c StatementColumns) ([]StatementLine, error) {
 	s, err := newStatementReader(file, c)
 	if err != nil {

@@ -180,19 +180,24 @@ func (t *Trail) Counts() Counts {
 
 // Config holds the settings of a [Trail]. A zero field means its default.
 type Config struct {
-	// BufferSize is how many entries can wait for a slow sink. Raise it if [Trail.Counts] shows dropped entries.
-	// Default: 1,024. Most entries take less than 1 KiB of memory.
+	// BufferSize is how many entries can wait for a slow sink. Raise it if [Trail.Counts] shows dropped entries. Most
+	// entries take less than 1 KiB of memory.
+	//
+	// The default is 1,024.
 	BufferSize int
 	// IncludeDetails lets the console show raw keys, labels and the texts of handlers' errors. Set it only if the trail
 	// may hold personal data, because it outlives the records. [dedupe.Config].RedactErrors still hides the texts.
-	// Default: false.
+	//
+	// The default is false.
 	IncludeDetails bool
-	// AllEvents adds renewals, step starts and replayed duplicates. Set it if you must account for each delivery.
-	// Default: only state changes, operators' decisions and incidents.
+	// AllEvents adds renewals, step starts and skipped duplicates. Set it if you must account for each delivery.
+	//
+	// By default the trail has only state changes, operators' decisions and incidents.
 	AllEvents bool
 
-	// Logger gets warnings about dropped entries and a failing sink. Default: [slog.Default].
-	// It gets at most one a minute, while [Trail.Counts] shows them at once.
+	// Logger gets warnings about dropped entries and a failing sink, at most one a minute.
+	//
+	// The default is [slog.Default].
 	Logger *slog.Logger
 }
 

@@ -25,26 +25,38 @@ import (
 
 // Config holds the settings of a [Console]. With only Client set, it is read-only and serves only this machine.
 type Config struct {
-	// Client gives access to records, the audit trail and queues. Required. Without its AuditSink, users can only View.
+	// Client gives access to records, the audit trail and queues. Without its AuditSink, users can only View. Required.
 	Client *admin.Client
 	// Scope limits the console to one tenant, one operation or both. Set it for users who may not see the others.
-	// Default: all records.
+	//
+	// The default is all records.
 	Scope admin.Scope
 	// Authenticate connects the console to your sign-in: it returns the name and permissions of a request's sender.
-	// Always set it behind a proxy, whose requests can look local. Default: this machine's users may View.
+	// Always set it behind a proxy, whose requests can look local.
+	//
 	// It is called concurrently. An error is logged, and the request gets a 401.
+	//
+	// By default this machine's users may View.
 	Authenticate func(*http.Request) (User, error)
-	// Hosts are the names that browsers reach the console by, on any port. Set it to serve other machines.
-	// Default: localhost and loopback addresses. Other names are rejected with 421. Hosts needs Authenticate.
+	// Hosts are the names that browsers reach the console by, on any port. Other names are rejected with 421. Set it,
+	// together with Authenticate, to serve other machines.
+	//
+	// The default is localhost and loopback addresses.
 	Hosts []string
 	// RequireApproval keeps one user's mistake from paying twice. Each decision or redrive that can pay again or skip a
 	// step becomes a proposal. Another user with the Decide permission must approve it within an hour. It needs
-	// Authenticate. Default: false.
+	// Authenticate.
+	//
+	// The default is false.
 	RequireApproval bool
 	// Links returns links for an operation's page: to the provider, logs or a trace. It is called concurrently.
-	// Everybody who may see the page sees them, so keep the result and the steps' ids out of them. Default: none.
+	// Everybody who may see the page sees them, so keep the result and the steps' ids out of them.
+	//
+	// The default is none.
 	Links func(store.Record) []Link
-	// Logger gets the errors of failed requests. Default: [slog.Default].
+	// Logger gets the errors of failed requests.
+	//
+	// The default is [slog.Default].
 	Logger *slog.Logger
 }
 

@@ -11,15 +11,11 @@
 //	})
 //	mux.Handle("/admin/claimonce/", http.StripPrefix("/admin/claimonce", pages))
 //
-// The console has the actions and the rules of package admin and the command line. A decision needs a permission, a
-// reason and an audit entry. It holds only for the revision of the record that the user saw.
+// Send all users to the same replica, because a console keeps received dead letters and proposals in memory.
 //
-// Opening a page never scans the table, receives a message or writes. All tabs share one poll of the attention list
-// every 10 seconds. The pages work without JavaScript and load nothing from other hosts.
-//
-// The console keeps in memory the dead letters that it has received, the proposals that await a second operator's
-// approval, and the reports of actions. Send all users to the same replica.
-// docs/console.md has the cost of each page.
+// Opening a page never scans the table, receives a message or writes. All tabs share one query of the store every 10
+// seconds. The pages work without JavaScript, and load nothing from other hosts. See docs/console.md for how to use
+// them.
 //
 // This package's API is not promised: any release may change it.
 package console

@@ -26,26 +26,40 @@ type Config struct {
 	// System names where messages come from: [SQS], [Kafka], or another name. Required.
 	System string
 	// Destination names the queue or topic in spans and metrics. Leave it empty if each process or tenant has its own,
-	// because each name adds series. Default: none.
+	// because each name adds series.
+	//
+	// The default is none.
 	Destination string
 
-	// MaxTenants splits the counters by tenant. Set it to see whose messages fail. Default: tenants are not told apart.
-	// This many tenants get their own series, in order of arrival, and the rest count as "other". At most 1,000.
+	// MaxTenants splits the counters by tenant. Set it to see whose messages fail. This many tenants get their own
+	// series, in order of arrival, and the rest count as "other". It may be at most 1,000.
+	//
+	// By default tenants are not told apart.
 	MaxTenants int
-	// NewRootSpans starts a trace for each delivery and links it to the producer's trace. Use it if messages are queued
-	// for a long time. Default: a delivery continues the producer's trace.
+	// NewRootSpans starts a trace for each delivery, and links it to the producer's trace. Use it if messages are
+	// queued for a long time.
+	//
+	// By default a delivery continues the producer's trace.
 	NewRootSpans bool
 
-	// Logger gets an Info event for each change of state and each replayed duplicate. Set it to follow an operation in
-	// your logs. Default: no events. docs/observability.md lists the fields.
+	// Logger gets an Info event for each change of state and each skipped duplicate. Set it to follow an operation in
+	// your logs.
+	//
+	// By default there are no such events.
 	Logger *slog.Logger
 
-	// MeterProvider receives the metrics. Default: OpenTelemetry's global one.
+	// MeterProvider receives the metrics.
+	//
+	// The default is OpenTelemetry's global one.
 	MeterProvider metric.MeterProvider
-	// TracerProvider receives the spans. Default: OpenTelemetry's global one.
+	// TracerProvider receives the spans.
+	//
+	// The default is OpenTelemetry's global one.
 	TracerProvider trace.TracerProvider
-	// Propagator reads a trace from a message's attributes, and writes it to outbox messages. Set it if your
-	// producers use another format. Default: W3C's traceparent and tracestate.
+	// Propagator reads a trace from a message's attributes, and writes it to outbox messages. Set it if your producers
+	// use another format.
+	//
+	// The default is W3C's traceparent and tracestate.
 	Propagator propagation.TextMapPropagator
 }
 

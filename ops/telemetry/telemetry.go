@@ -17,9 +17,8 @@ import (
 
 // A Telemetry records metrics and traces. It is safe for concurrent use, and consumers of one source can share it.
 //
-// Invariants:
-//   - A producer cannot add series without bound. No label holds a key, a message's id or type, or an error's text.
-//   - The callbacks that a configuration has already are still called.
+// It adds to the callbacks that a configuration already has. No label holds a key, a message's id or type, or an
+// error's text, so a producer cannot add series without bound.
 type Telemetry struct {
 	cfg            Config
 	meter          metric.Meter

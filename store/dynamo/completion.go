@@ -13,14 +13,17 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Tx commits the application's writes in one transaction with the operation's completion. Call it in the
-// handler, once or several times. If the handler returns an error, nothing is written.
+// Tx commits your writes in one transaction with the operation's completion. Call it in the handler, once or several
+// times. If the handler returns an error, nothing is written.
 //
-// If these writes are the handler's only effect, set [dedupe.Config].Transactional. [dedupe.AtLeastOnce] is then
-// exactly once, whatever the timing.
+//	err := dynamo.Tx(op, types.TransactWriteItem{Update: addToBalance})
 //
-// The error wraps [store.ErrMisconfigured] if the client's store lacks [Store.CompareAndSwapWith]. DynamoDB evaluates
-// the writes only after the handler has returned: see [dedupe.Operation.OnRejected].
+// If these writes are the handler's only side effect, set [dedupe.Config].Transactional. [dedupe.AtLeastOnce] is then
+// exactly once.
+//
+// DynamoDB evaluates the writes only after the handler has returned, so handle a failed condition with
+// [dedupe.Operation.OnRejected]. Tx itself fails with [store.ErrMisconfigured] unless the client's store is or embeds a
+// [*Store].
 func Tx(op *dedupe.Operation, writes ...types.TransactWriteItem) error {
 	return op.CompleteWith(func(records store.Store, soFar store.Transaction) (store.Transaction, error) {
 		t, err := transactionalStoreOf(records)
@@ -67,18 +70,17 @@ func (t pendingTransaction) CompareAndSwap(
 // Discard has nothing to do, because only CompareAndSwap calls DynamoDB.
 func (pendingTransaction) Discard(context.Context) {}
 
-// SendTx commits your writes and the messages in one TransactWriteItems, and then sends the messages with
-// [outbox.Flush]. It returns nil if the transaction is committed, even if sending fails. Run an [outbox.Relay] for that
-// case, and in case the process dies. Inside a handler, use [Tx] and [outbox.Send] instead.
+// SendTx commits your writes and the messages in one transaction, and then sends the messages. It returns nil once the
+// transaction is committed, even if sending fails, so also run an [outbox.Relay]. Inside a handler, use [Tx] and
+// [outbox.Send] instead.
 //
 // Each message needs a Key, which its worker claims: usually key.ID. Set its Operation to the worker's operation name,
-// and give key a different operation name, so that producer and worker don't share a record. [outbox.Stage] says which
-// messages are rejected. Nothing is written then.
+// and give key a different one, so that producer and worker don't share a record.
 //
-// key names this transaction. If it was used before and is still remembered (by default for 29 days), nothing is
-// written. The error then wraps [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages differ. So it is safe to
-// call SendTx again after any error. A key that an operator has terminated gives [dedupe.ErrTerminated].
-// [Store.CompareAndSwapWith] describes the other errors and the limits.
+// key names this transaction, so it is safe to call SendTx again after any error. If key was used within the client's
+// Window, nothing is written. The error then wraps [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages
+// differ, or [dedupe.ErrTerminated]. See [outbox.Stage] and [Store.CompareAndSwapWith] for the other errors and the
+// limits.
 func SendTx(
 	ctx context.Context, client *dedupe.Client, writes []types.TransactWriteItem,
 	key store.Key, messages ...store.OutboxMessage,

@@ -1,5 +1,7 @@
 // Package memstore is an in-memory [store.Store] for tests and experiments. Its records are lost when the process ends.
 //
+//	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
+//
 // It is also the reference implementation: read it first if you write a store of your own.
 //
 // This package's API is promised: it changes only as docs/upgrading.md allows.

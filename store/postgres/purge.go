@@ -40,12 +40,12 @@ func (s *Store) Remove(ctx context.Context, rec store.Record, expiredBy time.Tim
 	return deleted == 1, wrapError("remove", err)
 }
 
-// Strip shrinks a finished record that never expires because a reconciler has voided some of its keys: it made the
-// provider reject those idempotency keys permanently. The record must stay, because a new one would derive the same
-// keys again. Strip leaves every other record unchanged, so it is no way to erase personal data: see docs/security.md.
+// Strip shrinks a finished record that never expires because reconcile.Void has blocked some of its downstream keys. It
+// removes the result, the labels and the provider's ids, so export the record first. A partially completed record keeps
+// its ids.
 //
-// Export the record first. Strip removes the result, the labels and the provider's ids. A partially completed record
-// keeps its ids. done is false for any other record, or if the record has changed.
+// done is false if the record has changed. Strip also leaves every other record unchanged, so it is no way to erase
+// personal data.
 func (s *Store) Strip(ctx context.Context, rec store.Record) (done bool, err error) {
 	return recordscrub.RemoveUnneededData(ctx, s, rec)
 }

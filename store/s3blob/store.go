@@ -28,15 +28,19 @@ type Config struct {
 	//
 	// See https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucket-owner-condition.html
 	Owner string
-	// Prefix keeps the blobs apart from the bucket's other objects. Set it if several systems share the bucket.
-	// Default "claimonce". A slash follows it. It may have 512 bytes.
+	// Prefix keeps the blobs apart from the bucket's other objects. Set it if several systems share the bucket. It may
+	// have 512 bytes, and a slash follows it.
+	//
+	// The default is "claimonce".
 	Prefix string
-	// Window tells [Store.Check] how long the bucket's lifecycle rule must keep a blob. Set it to the longest window
-	// or key TTL of any operation that stores results here, except dedupe.Forever, whose blobs no rule deletes.
-	// Default 29 days, like the window of a client.
+	// Window tells [Store.Check] how long the bucket's lifecycle rule must keep a blob. Set it to the longest window or
+	// key TTL of any operation that stores results here, except dedupe.Forever.
+	//
+	// The default is 29 days, like the window of a client.
 	Window time.Duration
-	// KMSKey encrypts the objects with a key of your choice. Set it to that key's id or ARN.
-	// Default: the bucket's own encryption.
+	// KMSKey is the id or ARN of the key that encrypts the objects.
+	//
+	// The default is the bucket's own encryption.
 	KMSKey string
 }
 
@@ -65,13 +69,11 @@ func (c Config) validate() error {
 	return errors.Join(p...)
 }
 
-// A Store keeps blobs in a bucket: handlers' results that are too large for the database. A duplicate may ask for its
-// result during the window, the time for which an idempotency key is remembered. It is safe for concurrent use, and
+// A Store is a [results.BlobStore] on a bucket. Make it with [Bucket] or [New]. It is safe for concurrent use, and
 // needs no closing.
 //
-// Invariants:
-//   - It deletes nothing. The bucket's lifecycle rule does that.
-//   - A blob that expires is under expires/, and any other under keep/. So a rule can tell them apart by their prefix.
+// It deletes nothing. A blob that expires is under expires/, and any other under keep/, so that the bucket's lifecycle
+// rule can tell them apart.
 type Store struct {
 	connectOnce *awsclient.LazyConnector
 	client      *s3.Client // nil until connected
@@ -79,8 +81,7 @@ type Store struct {
 	cfg         Config
 }
 
-// New returns a store for a bucket. It copies the client's options and leaves the client itself to the caller. The copy
-// has an HTTP client that never returns a partial response. New makes no call; see [Store.Check].
+// New returns a store for a bucket, with a copy of your client. It makes no call: see [Store.Check].
 func New(client *s3.Client, bucket string, cfg Config) (*Store, error) {
 	s := &Store{bucket: bucket, cfg: cfg.withDefaults(), connectOnce: awsclient.NewLazyConnector(nil)}
 	if err := s.setClient(client); err != nil {

@@ -58,8 +58,7 @@ type Harness struct {
 	// It lists them by name.
 	KnownFailures map[string]KnownFailure
 	// ReadsAfterConflict allows for a server that does not return the record that rejected a CompareAndSwap. Set it if
-	// the store then makes a consistent read.
-	// That read may find a later record, even the expected one, and callers then retry.
+	// the store then makes a consistent read, which may find a later record.
 	ReadsAfterConflict bool
 	// RetriesCalls allows for a store that retries calls whose responses were lost, any number of times. Set it if your
 	// test loses responses; otherwise it has no effect.
@@ -135,9 +134,8 @@ func (r storeRule) findViolations(ctx context.Context, harness Harness) []string
 }
 
 // CheckRule runs one rule, for example many times with different seeds. The name is that of the rule's subtest under
-// [Run], with spaces for underscores. It returns an error if the rule fails,
-// or passes although the harness lists it as broken.
-// Pictures of histories go to the test's artifact folder.
+// [Run], with spaces for underscores. It returns an error if the rule fails, or passes although the harness lists it as
+// broken.
 func CheckRule(t testing.TB, harness Harness, name string) error {
 	t.Helper()
 	if err := harness.validate(); err != nil {

@@ -31,11 +31,14 @@ type Queue struct {
 	// messages, and may be empty. Required.
 	Config kafka.Config
 	// RenamedTopics sends the dead letters of a topic that is gone to its successor. Set it after you have renamed a
-	// topic. It maps the old name to Topic, or to one of Config.MoreTopics. Default: none.
+	// topic. It maps the old name to Topic, or to one of Config.MoreTopics.
+	//
+	// The default is none.
 	RenamedTopics map[string]string
-	// RedriveGroup is the consumer group that remembers which dead letters went back.
-	// Set it if your ACLs need another name.
-	// A new group sees all dead letters again. Default: "claimonce-redrive-" plus the dead-letter topic's name.
+	// RedriveGroup is the consumer group that remembers which dead letters went back. Set it if your ACLs need another
+	// name. A new group sees all dead letters again.
+	//
+	// The default is "claimonce-redrive-" plus the dead-letter topic's name.
 	RedriveGroup string
 }
 
@@ -126,10 +129,8 @@ func (q Queue) formerTopicNames(topic string) (names []string) {
 	return names
 }
 
-// Depth implements [admin.Queue]. It compares offsets and joins no group. Waiting includes running messages but not
-// the retry topic, and InFlight is -1. Each offset that no worker has read counts as a message, even in an open
-// transaction.
-// DeadLetters may include redriven messages until their batch is closed.
+// Depth implements [admin.Queue]. It compares offsets, and joins no group. Waiting includes running messages but not
+// the retry topic, and InFlight is -1. DeadLetters may include redriven messages until their batch is closed.
 func (q Queue) Depth(ctx context.Context) (admin.QueueDepth, error) {
 	depth := admin.QueueDepth{Waiting: -1, InFlight: -1, DeadLetters: -1}
 	if err := q.validate(); err != nil {

@@ -27,7 +27,8 @@ type Queue struct {
 	// URL is the worker's queue. Required.
 	URL string
 	// DeadLetterURL names the dead-letter queue. Set it if the queue has no redrive policy, or to save a call.
-	// Default: the queue that the redrive policy names, which each call then reads first.
+	//
+	// The default is the queue that the redrive policy names, which each call then reads first.
 	DeadLetterURL string
 }
 

@@ -6,11 +6,7 @@
 //	…
 //	entries, err := audit.History(ctx, table, key)
 //
-// The partition key, operation, holds the tenant, the operation and the key's hash, never the key itself. The sort key,
-// entry_at, holds the time and the ID, so an entry that is written twice replaces itself. The TTL attribute is
-// expires_at, in whole seconds. Entries that are kept forever lack it. Markers for dropped entries belong to no
-// operation: read them with [Table.Dropped]. Operators' entries have a second copy, for [Table.Decisions].
-// Outcomes have a copy in one of 16 partitions, for [Table.Outcomes]. That copy expires after two days.
+// The table's partition key is operation, its sort key is entry_at, and its TTL attribute is expires_at.
 //
 // Grant these permissions:
 //   - A worker needs dynamodb:BatchWriteItem. It should also have dynamodb:DescribeTable, which [Open] calls.

@@ -43,8 +43,10 @@ const defaultRetention = 400 * 24 * time.Hour
 
 // Config holds the settings of a [Table]. A zero field means its default.
 type Config struct {
-	// Retention is how long an entry is kept. Set it to what your auditors ask for, or to [KeepForever].
-	// Default: 400 days. It counts from the entry's time, and DynamoDB's TTL may delete the entry days later.
+	// Retention is how long an entry is kept. Set it to what your auditors ask for, or to [KeepForever]. DynamoDB's TTL
+	// may delete an entry days later.
+	//
+	// The default is 400 days.
 	Retention time.Duration
 }
 
@@ -176,10 +178,8 @@ func stringAttr(s string) types.AttributeValue { return &types.AttributeValueMem
 // Open opens a table using the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on). opts change how
 // the environment is read.
 //
-// Open checks the table's keys with one DescribeTable call, and its error says how to fix a problem. If that call is
-// denied, Open skips the check, because a worker only needs to write. The first append then reveals any problem.
-// Open also skips the check if DynamoDB or the service that issues credentials is overloaded.
-// To check TTL too, use [Table.Check].
+// It checks the table's keys with one DescribeTable call, and its error says how to fix a problem. It skips the check
+// if that call is denied or AWS is overloaded. To check TTL too, use [Table.Check].
 func Open(ctx context.Context, table string, cfg Config, opts ...func(*config.LoadOptions) error) (*Table, error) {
 	env, _, err := awsclient.LoadConfig(ctx, "DYNAMODB", opts...)
 	if ctx.Err() == nil && awsclient.IsTransientConfigError(err) { // The first append asks for credentials again.

@@ -1,9 +1,9 @@
-// Package pgaudit keeps an audit trail in PostgreSQL, in the table claimonce_audit.
-//
-// Create and upgrade the table with [Migrate], with "claimonce table create", or with [Migrations] in your own tool.
-// The connection's search_path chooses its schema. Then give it to a trail:
+// Package pgaudit keeps an audit trail in PostgreSQL.
 //
 //	trail, err := audit.New(pgaudit.New(pool), audit.Config{})
+//
+// Create and upgrade the table claimonce_audit with [Migrate], with "claimonce table create", or with [Migrations] in
+// your own tool. The connection's search_path chooses its schema.
 //
 // Writers need only the privilege INSERT, so they cannot change or delete entries. Leave the column operator out of a
 // worker's privilege, and it cannot forge an operator's decision either:
