@@ -14,9 +14,9 @@ import (
 
 // This file prints the report of the compare command, which checks a provider's statement against the stored records.
 // It compares steps: the single side effects of an operation, such as one payment. A step is booked if the statement
-// shows it as paid, and in doubt if its record does not say whether it took effect.
+// shows it as paid, and unknown if its record does not say whether it took effect.
 
-// kindUnknown marks a booked step that is still running or in doubt. It is not a discrepancy, so it does not change
+// kindUnknown marks a booked step that is still running or unknown. It is not a discrepancy, so it does not change
 // the exit code.
 const kindUnknown admin.DiscrepancyKind = "unknown"
 
@@ -42,7 +42,7 @@ func (c *compareCmd) newDiscrepancyJSON(d admin.Discrepancy) discrepancyJSON {
 	return v
 }
 
-// printComparison keeps standard output to the discrepancies and the unresolved steps if a script reads it.
+// printComparison keeps standard output to the discrepancies and the unknown steps if a script reads it.
 // complete is false if the comparison was inconclusive, which must not read as "No discrepancies".
 func (c *compareCmd) printComparison(found admin.Comparison, complete bool) error {
 	if c.asJSON {

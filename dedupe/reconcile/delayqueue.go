@@ -38,7 +38,7 @@ type recheckPlan struct {
 	// attentionAt is the record's Attention.At (since when it needs attention) when this was planned, or zero.
 	// If that time changes, the plan is obsolete.
 	attentionAt time.Time
-	// firstSend says that the scan has just flagged the record's outbox messages as unsent, and the reconciler has yet
+	// firstSend says that the scan has just marked the record's outbox messages as unsent, and the reconciler has yet
 	// to try publishing them.
 	firstSend bool
 }

@@ -166,7 +166,7 @@ func (eng *Engine) List(ctx context.Context, q store.Query) (store.Page, error) 
 	return found, nil
 }
 
-// DefaultMaxAttempts is the default of dedupe.Config.MaxAttempts. With the consumer's default back-off, these
+// DefaultMaxAttempts is the default of dedupe.Config.MaxAttempts. With the consumer's default backoff, these
 // attempts outlast a provider outage of about five hours.
 const DefaultMaxAttempts = 50
 
@@ -185,7 +185,7 @@ type Timeouts struct {
 	UnknownBackoff, MaxUnknownBackoff time.Duration // the delays of a message whose outcome is unknown
 	RelayInterval                     time.Duration // between two searches for unsent outbox messages
 
-	AttentionPollInterval time.Duration // between two reads of the index of unresolved operations
+	AttentionPollInterval time.Duration // between two reads of the attention index
 	// These are the delays between two lookups of a record, or two tries to send its messages.
 	LookupBackoff, MaxLookupBackoff time.Duration
 	LookupDrainTimeout              time.Duration // how long running lookups may go on after a stop

@@ -23,7 +23,7 @@ type errorEffectClass uint8
 
 const (
 	classPlain        errorEffectClass = iota // proves nothing
-	classNewKey                               // no effect, but the provider would replay this error for the same key
+	classNewKey                               // no effect, but the provider would repeat this error for the same key
 	classNotCommitted                         // no effect; retry with the same key
 	classPermanent                            // no effect; don't retry
 	classUnknown                              // the handler itself says that there may be an effect
@@ -117,7 +117,8 @@ func RetryAfter(err error, delay time.Duration) error {
 	return &retryAfterError{err: err, delay: min(delay, retrypolicy.MaxDelay)}
 }
 
-// IsPermanent reports whether err counts as [Permanent]. It does not if it also holds an error that is in doubt.
+// IsPermanent reports whether err counts as [Permanent]. It does not if it also holds an error whose call may have
+// taken effect.
 func IsPermanent(err error) bool {
 	v, _ := classifyError(err)
 	return v == classPermanent

@@ -64,7 +64,7 @@ type Operation struct {
 
 	mu                 sync.Mutex // guards the fields below it
 	steps              stepTracker
-	resultAdditions    *store.Result // outbox messages and replay limits, to store with the result
+	resultAdditions    *store.Result // outbox messages, Replay and ValidUntil, to store with the result
 	tx                 store.Transaction
 	ended              bool // the handler has returned, or was abandoned
 	txRejectionToError func(error) error

@@ -16,7 +16,7 @@ import (
 // The reconciler then asks the provider what happened, and Resolve stores the answer.
 
 // ErrNeedsAttention means that an operation could run again, but no message came for it.
-// It is now on the attention list, the index of unresolved operations that operators watch.
+// It now needs attention.
 var ErrNeedsAttention = errors.New("no message came to run it again, so it needs attention")
 
 // A ReconcileLease is an operation with an unknown outcome that one reconciler has leased. No other reconciler
@@ -38,8 +38,8 @@ type ReconcileOptions struct {
 	// request cannot pay. Those keys derive from a generation number, and the record then gets one that no handler has
 	// used. The reconciler must void the keys of every lower generation.
 	VoidsKeys bool
-	// NoLookup says that no lookup function exists. A record with an expired lease is then only put on the attention
-	// list, and no lookup is counted.
+	// NoLookup says that no lookup function exists. A record with an expired lease is then only added to the attention
+	// index, and no lookup is counted.
 	NoLookup bool
 	// ReconcileGroup names the queue, topic or service whose records the reconciler can resolve. Workers of another
 	// group may pay at another provider, where its lookup would find nothing.
@@ -78,7 +78,8 @@ func BeginReconcile(ctx context.Context, eng *Engine, key store.Key, opts Reconc
 	if rec, err = eng.ApplyEvent(ctx, rec, ev); err != nil {
 		return nil, err
 	}
-	// The rules accepted the event, but there is nothing to look up: they have only flagged an overdue retry.
+	// The rules accepted the event, but there is nothing to look up: they have only found that an overdue retry needs
+	// attention.
 	if rec.State != store.StateUnknown {
 		err = fmt.Errorf("%w %s: %w; send its message again", sentinel.ErrNotAllowed,
 			rules.StateOf(&rec, eng.Now()), ErrNeedsAttention)
@@ -87,8 +88,8 @@ func BeginReconcile(ctx context.Context, eng *Engine, key store.Key, opts Reconc
 	return &ReconcileLease{Record: rec, engine: eng, event: ev}, nil
 }
 
-// IsReserved reports whether the record is reserved for this reconciler's lookup. Otherwise it was only put on the
-// attention list.
+// IsReserved reports whether the record is reserved for this reconciler's lookup. Otherwise it was only added to the
+// attention index.
 func (l *ReconcileLease) IsReserved() bool {
 	return l.event.Token != "" && rules.CanReconcile(&l.Record, l.event.ReconcileGroup, l.event.ReliesOnKey)
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file prepares a handler's result for the store, and replays it to duplicates. The effect has happened by then,
+// This file prepares a handler's result for the store, and returns it to duplicates. The effect has happened by then,
 // so a body that cannot be stored is dropped, and the operation still completes. The second half lets a handler add
 // outbox messages or a database transaction to the write that completes it.
 
@@ -32,7 +32,7 @@ type ResultStorage interface {
 	EncodeResult(ctx context.Context, eng *Engine, rec store.Record, writer string, res store.Result) (store.Result,
 		error)
 	// DecodeResult is the inverse of EncodeResult. res is the stored result of rec,
-	// without its body if that must not be replayed.
+	// without its body if duplicates must not get that.
 	DecodeResult(ctx context.Context, eng *Engine, rec store.Record, res store.Result) (store.Result, error)
 	// EncodeMessage compresses and encrypts an operation's nth outbox message, counted from 0.
 	EncodeMessage(ctx context.Context, key store.Key, n int, o *store.OutboxMessage) error
@@ -162,7 +162,7 @@ func (eng *Engine) ReplayResult(ctx context.Context, rec store.Record) (store.Re
 	return res, nil
 }
 
-// redactForReplay withholds a body that must not be replayed.
+// redactForReplay withholds a body that duplicates must not get.
 func (eng *Engine) redactForReplay(rec store.Record) (store.Result, error) {
 	switch res := rec.Result; {
 	// A failed record can have a result too: the error response of an HTTP route.
@@ -220,7 +220,7 @@ func (op *Operation) AmendResult(edit func(rec store.Record, additions *store.Re
 
 // RestrictResultReplay lets edit set Replay and ValidUntil, with which a handler keeps a result such as a one-time
 // token from duplicates. Unlike [Operation.AmendResult], it also works inside a step: if the call were rejected there,
-// the token would be stored and replayed.
+// the token would be stored and given to duplicates.
 func (op *Operation) RestrictResultReplay(edit func(additions *store.Result)) {
 	op.mu.Lock()
 	defer op.mu.Unlock()

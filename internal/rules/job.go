@@ -39,15 +39,15 @@ func (r Rules) hasAttemptsLeft(rec *store.Record) bool {
 // applyPaymentRules is for a claim that is no repeatable job. It takes the job's exemptions from the record.
 func applyPaymentRules(next *store.Record) {
 	if next.IsRepeatableJob() {
-		clearOutage(next) // The job's outage has no date on the attention list, so the next failure starts a new one.
+		clearOutage(next) // The job's outage has no date in the attention index, so the next failure starts a new one.
 	}
 	next.Recovery.RepeatableJob = false
 }
 
-// unlistJob keeps an unfinished repeatable job off the attention list, and lets its record expire. Its message is in
-// the queue or in the dead-letter queue, so no record has to remind anybody of it. Every write passes through here.
+// unlistJob keeps an unfinished repeatable job out of the attention index, and lets its record expire. Its message is
+// in the queue or in the dead-letter queue, so no record has to remind anybody of it. Every write passes through here.
 //
-// A job whose outcome is or was unknown stays listed until it ends, because its handler has asked for an operator.
+// A job whose outcome is or was unknown needs attention until it ends, because its handler has asked for an operator.
 func (m *stateMachine) unlistJob(next *store.Record) {
 	wasUnknown := next.Attention.Reasons&store.AttentionUnknown != 0
 	switch {

@@ -8,8 +8,7 @@ import (
 
 // This file has the rules for an operation whose provider is unavailable. One response cannot tell an outage from a
 // request that will always fail. Only time can, so the record has a clock for that: UnavailableSince. At first,
-// failures don't count toward MaxAttempts. If they go on, the record joins the attention list, which operators watch,
-// and later they count again.
+// failures don't count toward MaxAttempts. If they go on, the record needs attention, and later they count again.
 //
 // The clock starts at the first Unavailable. Other errors do not stop it, or they could hide the operation. It stops
 //   - when the operation gets further: a step ends, or the operation does;
@@ -20,7 +19,7 @@ import (
 // AttentionUnavailable is set only while the clock runs.
 
 const (
-	// OutageAttentionAfter is how long an outage may last before the operation is on the attention list.
+	// OutageAttentionAfter is how long an outage may last before the operation needs attention.
 	OutageAttentionAfter = 4 * time.Hour
 	// OutageGracePeriod is how long an outage costs no attempt.
 	OutageGracePeriod = 24 * time.Hour
@@ -44,8 +43,8 @@ func inOutageGracePeriod(rec *store.Record, now time.Time) bool {
 	return rec.Retry.UnavailableSince.IsZero() || now.Before(rec.Retry.UnavailableSince.Add(OutageGracePeriod))
 }
 
-// scheduleOutageAttention sets the date at which a retryable record in an outage joins the attention list, and flags it
-// once that date has come.
+// scheduleOutageAttention sets the date at which a retryable record in an outage needs attention, and stores that
+// reason once that date has come.
 //
 // The date is stored in advance, so that the list shows the record even if no further attempt comes.
 // Later failures do not move it, so the list shows how long the operation has waited for an operator.
@@ -56,13 +55,13 @@ func (m *stateMachine) scheduleOutageAttention(next *store.Record) {
 	case IsLongOutage(next, m.now):
 		next.Attention.Reasons |= store.AttentionUnavailable
 		next.Attention.At = due
-	// Only a record that is not on the list yet gets the future date, which would hide one that is.
+	// Only a record that needs no attention yet gets the future date, which would hide one that does.
 	case next.Attention.Reasons == 0:
 		next.Attention.At = due
 	}
 }
 
-// clearOutage stops the clock. The record leaves the attention list, unless it is there for another reason too.
+// clearOutage stops the clock. The record stops needing attention, unless it has another reason too.
 func clearOutage(next *store.Record) {
 	if next.Retry.UnavailableSince.IsZero() {
 		return

@@ -67,7 +67,7 @@ func (m *stateMachine) correctResult(e OperatorOverride) Decision {
 
 // MaxLostKeyRotations is how often we assume that a record had changed its downstream keys before a restore lost it. If
 // an operator imports that operation again and allows a retry, the retry skips so many keys, or the provider might
-// replay an old response. A higher number would make "claimonce compare", which matches a provider's statement to
+// repeat an old response. A higher number would make "claimonce compare", which matches a provider's statement to
 // records, derive many more keys.
 const MaxLostKeyRotations = 4
 
@@ -81,16 +81,16 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	clearOutage(next)
 	// The record is failed or terminated, and none of its steps (recorded calls to a provider) has completed.
 	if m.rec.Terminal() && !m.rec.Partial() {
-		next.Steps = nil // None of them took effect, and the new run would only replay their declines.
+		next.Steps = nil // None of them took effect, and the new run would only repeat their declines.
 	}
-	// Nobody knows how the last attempt ended: a record in progress gets here only with an expired lease. Keep it
-	// flagged for operators until the operation ends.
+	// Nobody knows how the last attempt ended: a record in progress gets here only with an expired lease. It still
+	// needs attention until the operation ends.
 	if m.rec.State == store.StateUnknown || m.rec.State == store.StateInProgress {
 		next.Attention.Reasons |= store.AttentionUnknown
 	}
 	// Unless the effects are known, Doubt must be set. It keeps a later decline from ending the record as failed, which
-	// would promise that nothing happened. DoubtResolvedForRetry is still doubt: the operator has found no effect, but
-	// a request may be in flight.
+	// would promise that nothing happened. DoubtResolvedForRetry still counts as Doubt: the operator has found no
+	// effect, but a request may be in flight.
 	if effectsAreKnown(m.rec) {
 		rotateDownstreamKeys(next)
 	} else {
@@ -119,7 +119,7 @@ func effectsAreKnown(rec *store.Record) bool {
 	return rec.State == store.StateRetryable && !rec.MayHaveUnrecordedEffect()
 }
 
-// rotateDownstreamKeys gives the steps new downstream keys, because the provider would replay its old responses.
+// rotateDownstreamKeys gives the steps new downstream keys, because the provider would repeat its old responses.
 func rotateDownstreamKeys(next *store.Record) {
 	if next.Imported { // It may stand for a lost record, which may have used the next keys.
 		next.Downstream.KeyEpoch = max(next.Downstream.KeyEpoch, MaxLostKeyRotations)

@@ -15,7 +15,7 @@ type Rules struct {
 	Lease            time.Duration // how long an owner is presumed alive after its last write
 	MaxClockSkew     time.Duration // how far two clocks may differ
 	MaxAttempts      int           // attempts before an operation is exhausted
-	AttentionAfter   time.Duration // how long a retryable record waits before it is flagged for operators
+	AttentionAfter   time.Duration // how long a retryable record waits before it needs attention
 	DownstreamKeyTTL time.Duration // how long the provider remembers an idempotency key; 0: not relied on
 	// LongestStepKeyTTL is for a recovery with lookup functions. It is the longest of its steps' [StartStep].KeyTTL.
 	LongestStepKeyTTL time.Duration
@@ -131,7 +131,7 @@ func (m *stateMachine) decideWrite(next *store.Record, o outcome.Outcome) Decisi
 	next.Schema = store.SchemaVersion
 	m.unlistJob(next)
 	d := Decision{Next: next, Outcome: o, Write: true}
-	// Report a long provider outage once: with the write that flags the record for it.
+	// Report a long provider outage once: with the write that stores that reason for attention.
 	if added := next.Attention.Reasons &^ m.rec.Attention.Reasons; added&store.AttentionUnavailable != 0 {
 		d.Incident = outcome.IncidentLongOutage
 	}

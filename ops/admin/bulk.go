@@ -11,7 +11,7 @@ import (
 
 // A bulk decision retries, terminates or completes many operations at once, for example after a bad deploy. Preview it
 // with PlanBulk or PlanExhausted, and apply the preview with DecideBulk. Nobody reviews each record, so the preview is
-// strict about those in doubt: where a step, one call to the provider, may have taken effect.
+// strict about the unknown ones, where a step, one call to the provider, may have taken effect.
 
 // A KeyList names the operations of a bulk decision. Only Step is optional.
 //

@@ -178,7 +178,7 @@ func stepsOf(rec *store.Record) []store.Step {
 }
 
 // keyEpochAndGenerationOf returns the counters from which all of a step's past idempotency keys can be derived. The key
-// changes when a reconciler has the provider block it (generation), at an operator's retry if no effect is in doubt
+// changes when a reconciler has the provider block it (generation), at an operator's retry if no outcome is unknown
 // (keyEpoch), and after an error that the provider has cached (stepEpoch).
 func keyEpochAndGenerationOf(rec *store.Record, step store.Step) keyEpochAndGeneration {
 	return keyEpochAndGeneration{

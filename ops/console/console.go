@@ -43,9 +43,9 @@ type Config struct {
 	//
 	// The default is localhost and loopback addresses.
 	Hosts []string
-	// RequireApproval keeps one user's mistake from paying twice. Each decision or redrive that can pay again or skip a
-	// step becomes a proposal. Another user with the Decide permission must approve it within an hour. It needs
-	// Authenticate.
+	// RequireApproval keeps one user's mistake from paying twice. Each decision or redrive that can pay again, and each
+	// completion by hand, becomes a proposal. Another user with the Decide permission must approve it within an hour.
+	// It needs Authenticate.
 	//
 	// The default is false.
 	RequireApproval bool

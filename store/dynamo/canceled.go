@@ -32,7 +32,7 @@ const (
 // It matches [store.ErrRejected] if one of the application's writes was rejected permanently, and
 // [store.ErrMisconfigured] if a write can never be accepted in its present form. It matches neither if a retry may
 // succeed. Retry a TransactionConflict after a moment, and ThrottlingError or ProvisionedThroughputExceeded
-// after a back-off.
+// after a backoff.
 type CanceledError struct {
 	Index   int    // index among the writes given to CompareAndSwapWith; -1 for the record
 	Code    string // as DynamoDB gives it, for example ConditionalCheckFailed

@@ -9,8 +9,8 @@ import (
 )
 
 // This file checks that a store's List returns exactly the records that [store.Query.Matches], whatever the page size.
-// A record that it misses could stay stuck unnoticed. The rules cover scans of the whole table, and the attention list:
-// the index of operations that may need a reconciler or an operator, such as unknown outcomes.
+// A record that it misses could stay stuck unnoticed. The rules cover scans of the whole table, and the attention
+// index, which has the operations that may need a reconciler or an operator, such as unknown outcomes.
 
 const (
 	ruleAttention = "attention list"

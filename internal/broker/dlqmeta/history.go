@@ -27,7 +27,8 @@ type OperationHistory struct {
 	// It is for operators: a name with a comma or a quotation mark is quoted, and a long list ends early, with the
 	// number of all completed steps.
 	CompletedSteps string
-	// MayHaveEffect says that the operation is running or in doubt. It is not stored with the dead letter.
+	// MayHaveEffect says that the operation is running, or its outcome is unknown. It is not stored with the dead
+	// letter.
 	MayHaveEffect bool
 	// RedriveAdvice says what to do next. It is [RedriveAdvice] for the reason, unless a step has completed.
 	RedriveAdvice string

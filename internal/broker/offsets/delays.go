@@ -11,7 +11,7 @@ import (
 type delayedRange struct{ first, last, due int64 }
 
 // RecordDelays say when a partition's records may be retried. Kafka cannot delay a single record, so the consumer keeps
-// these times. It stores them in the metadata of its offset commits, so a back-off survives a rebalance.
+// these times. It stores them in the metadata of its offset commits, so a backoff survives a rebalance.
 type RecordDelays []delayedRange
 
 // Add adds a record's due time, rounded up to a whole second.

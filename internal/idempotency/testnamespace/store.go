@@ -15,8 +15,9 @@ import (
 // A Namespace separates one test's records from all others in a table. It is safe for concurrent use.
 //
 // Invariants:
-//   - A record is stored with a random prefix before its operation's name. So no other test replays it, and no other
-//     worker's reconciler or outbox relay acts on it. The test's worker sees the key without the prefix.
+//   - A record is stored with a random prefix before its operation's name. So no other test skips its work as a
+//     duplicate, and no other worker's reconciler or outbox relay acts on it. The test's worker sees the key without
+//     the prefix.
 //   - Only the keys that the test has written are read. The table is never listed, and nothing is deleted.
 type Namespace struct {
 	prefix string

@@ -1,4 +1,4 @@
-// Package backoff computes exponential back-off delays with jitter, and sleeps for them.
+// Package backoff computes exponential backoff delays with jitter, and sleeps for them.
 package backoff
 
 import (

@@ -96,7 +96,7 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 }
 
 // Append implements [audit.Sink]. It makes one BatchWriteItem call per 25 entries, and retries unprocessed entries with
-// back-off until ctx ends. An entry costs one write unit per KB, rounded up. Most entries are under 1 KB.
+// backoff until ctx ends. An entry costs one write unit per KB, rounded up. Most entries are under 1 KB.
 // Outcomes and operators' entries get a copy each, so that [Table.Outcomes] and [Table.Decisions] need no index.
 func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
 	puts := make([]types.WriteRequest, 0, len(entries))
