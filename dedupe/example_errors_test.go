@@ -41,7 +41,7 @@ func Example_errors() {
 	// order-3: calls=1 failed=false unknown=true
 }
 
-// Every attempt gets the same key for the provider, which can then recognize the retry.
+// Every attempt gets the same downstream key, so the provider can recognize the retry.
 func ExampleSameKey() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {
@@ -49,11 +49,11 @@ func ExampleSameKey() {
 	}
 	paid := map[string]bool{} // the provider's records
 	refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
-		return dedupe.Step(ctx, op, "pay-back", func(_ context.Context, key string) (string, error) {
-			if paid[key] {
+		return dedupe.Step(ctx, op, "pay-back", func(_ context.Context, downstreamKey string) (string, error) {
+			if paid[downstreamKey] {
 				return "re_1", nil
 			}
-			paid[key] = true
+			paid[downstreamKey] = true
 			return "", errors.New("the provider paid, but its response was lost")
 		})
 	}
@@ -93,9 +93,9 @@ func ExampleRetryWithNewKey() {
 	}
 	rejectedKey := ""
 	refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
-		return dedupe.Step(ctx, op, "refund", func(_ context.Context, key string) (string, error) {
-			if rejectedKey == "" || rejectedKey == key {
-				rejectedKey = key
+		return dedupe.Step(ctx, op, "refund", func(_ context.Context, downstreamKey string) (string, error) {
+			if rejectedKey == "" || rejectedKey == downstreamKey {
+				rejectedKey = downstreamKey
 				return "", dedupe.RetryWithNewKey(errors.New("the account is locked for a moment"))
 			}
 			return "re_1", nil

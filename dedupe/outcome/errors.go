@@ -22,7 +22,7 @@ func (e *InProgressError) Error() string {
 // Is matches dedupe.ErrInProgress.
 func (e *InProgressError) Is(target error) bool { return target == sentinel.ErrInProgress }
 
-// A FailedError is the stored failure of an operation that had no effect. It matches dedupe.ErrFailed.
+// A FailedError is the stored failure of an operation that had no side effect. It matches dedupe.ErrFailed.
 type FailedError struct {
 	Reason string // the text of the handler's error
 }

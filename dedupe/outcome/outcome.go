@@ -11,9 +11,9 @@ const (
 	Claimed    Outcome = iota + 1 // the caller owns the operation and is to run it
 	Skipped                       // it has completed, so the duplicate gets the stored result
 	Failed                        // it has failed, and nothing happened
-	Terminated                    // it has ended permanently, but may have had an effect
+	Terminated                    // it has ended permanently, but may have had a side effect
 	InProgress                    // another owner is presumed alive
-	Unknown                       // it may have had an effect, and waits for a lookup or an operator
+	Unknown                       // it may have had a side effect, and waits for a lookup or an operator
 	Exhausted                     // its attempts are used up, so its message is a dead letter
 	KeyReuse                      // same key, but another payload or caller type (worker, HTTP, producer)
 	Applied                       // the event was recorded

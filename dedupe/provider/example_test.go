@@ -21,12 +21,12 @@ func ExampleError() {
 	}))
 	defer bank.Close()
 
-	transfer := func(ctx context.Context, key string) (string, error) {
+	transfer := func(ctx context.Context, downstreamKey string) (string, error) {
 		req, err := http.NewRequestWithContext(ctx, http.MethodPost, bank.URL, nil)
 		if err != nil {
 			return "", dedupe.NotCommitted(err)
 		}
-		req.Header.Set("Idempotency-Key", key)
+		req.Header.Set("Idempotency-Key", downstreamKey)
 		resp, err := bank.Client().Do(req)
 		if err == nil {
 			defer func() { _ = resp.Body.Close() }()
@@ -70,17 +70,17 @@ func ExampleReadOnly() {
 		return resp.Header.Get("Result"), provider.Error(ctx, resp, nil)
 	}
 	login := func(ctx context.Context) (string, error) { return post(ctx, "/token", http.Header{}) }
-	pay := func(ctx context.Context, token, key string) (string, error) {
-		return post(ctx, "/transfers", http.Header{"Authorization": {token}, "Reference": {key}})
+	pay := func(ctx context.Context, token, downstreamKey string) (string, error) {
+		return post(ctx, "/transfers", http.Header{"Authorization": {token}, "Reference": {downstreamKey}})
 	}
 
 	// Both requests go to one host. Without ReadOnly, the step would stop the second one.
-	transfer := func(ctx context.Context, key string) (string, error) {
+	transfer := func(ctx context.Context, downstreamKey string) (string, error) {
 		token, err := login(provider.ReadOnly(ctx))
 		if err != nil {
 			return "", dedupe.Unavailable(dedupe.NotCommitted(err)) // The payment was not yet requested.
 		}
-		return pay(ctx, token, key)
+		return pay(ctx, token, downstreamKey)
 	}
 
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
@@ -115,12 +115,12 @@ func ExampleClassifier() {
 	}))
 	defer bank.Close()
 
-	capture := func(ctx context.Context, key string) (string, error) {
+	capture := func(ctx context.Context, downstreamKey string) (string, error) {
 		req, err := http.NewRequestWithContext(ctx, http.MethodPost, bank.URL, nil)
 		if err != nil {
 			return "", dedupe.NotCommitted(err)
 		}
-		req.Header.Set("Idempotency-Key", key)
+		req.Header.Set("Idempotency-Key", downstreamKey)
 		resp, err := bank.Client().Do(req)
 		if err == nil {
 			defer func() { _ = resp.Body.Close() }()
@@ -151,8 +151,8 @@ func ExampleStatusError() {
 		w.WriteHeader(http.StatusPaymentRequired)
 	}))
 	defer bank.Close()
-	sdkCharge := func(ctx context.Context, key string) (status int, err error) {
-		req, err := http.NewRequestWithContext(ctx, http.MethodPost, bank.URL+"/charges/"+key, nil)
+	sdkCharge := func(ctx context.Context, downstreamKey string) (status int, err error) {
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, bank.URL+"/charges/"+downstreamKey, nil)
 		if err != nil {
 			return 0, err
 		}
@@ -164,8 +164,8 @@ func ExampleStatusError() {
 	}
 
 	charge := func(ctx context.Context, op *dedupe.Operation) (string, error) {
-		return dedupe.Step(ctx, op, "charge", func(ctx context.Context, key string) (string, error) {
-			status, err := sdkCharge(ctx, key)
+		return dedupe.Step(ctx, op, "charge", func(ctx context.Context, downstreamKey string) (string, error) {
+			status, err := sdkCharge(ctx, downstreamKey)
 			return "", provider.StatusError(ctx, status, nil, err)
 		})
 	}
@@ -193,8 +193,8 @@ func ExampleInDoubt() {
 		return nil
 	})
 
-	capture := func(ctx context.Context, key string) (string, error) {
-		req, err := http.NewRequestWithContext(ctx, http.MethodPost, bank.URL+"/captures/"+key, nil)
+	capture := func(ctx context.Context, downstreamKey string) (string, error) {
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, bank.URL+"/captures/"+downstreamKey, nil)
 		if err != nil {
 			return "", dedupe.NotCommitted(err)
 		}

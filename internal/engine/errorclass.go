@@ -12,21 +12,21 @@ import (
 	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 )
 
-// This file decides what a handler's error proves about its effect, such as a payment. Handlers say so by wrapping the
-// error, for example with NotCommitted. A wrong "no effect" could pay twice, so the most cautious wrapper wins, and
-// signs of an interrupted request can overrule a wrapper.
+// This file decides what a handler's error proves about its side effect, such as a payment. Handlers say so by wrapping
+// the error, for example with NotCommitted. A wrong "no side effect" could pay twice, so the most cautious wrapper
+// wins, and signs of an interrupted request can overrule a wrapper.
 
-// errorEffectClass is what a handler's error says about its effect. Among several wrappers, the highest class
+// errorEffectClass is what a handler's error says about its side effect. Among several wrappers, the highest class
 // wins, because it permits the least. classPlain is lowest only because it is the absence of a wrapper: it does not say
-// "no effect", so resetting an error to classPlain is how this file withdraws a wrapper that cannot be trusted.
+// "no side effect", so resetting an error to classPlain is how this file withdraws a wrapper that cannot be trusted.
 type errorEffectClass uint8
 
 const (
 	classPlain        errorEffectClass = iota // proves nothing
-	classNewKey                               // no effect, but the provider would repeat this error for the same key
-	classNotCommitted                         // no effect; retry with the same key
-	classPermanent                            // no effect; don't retry
-	classUnknown                              // the handler itself says that there may be an effect
+	classNewKey                               // no side effect, but the provider repeats this error for the same key
+	classNotCommitted                         // no side effect; retry with the same key
+	classPermanent                            // no side effect; don't retry
+	classUnknown                              // the handler itself says that there may be a side effect
 )
 
 type classifiedError struct {
@@ -45,7 +45,7 @@ type retryAfterError struct {
 func (e *retryAfterError) Error() string { return e.err.Error() }
 func (e *retryAfterError) Unwrap() error { return e.err }
 
-// NotCommitted implements dedupe.NotCommitted: the call had no effect, so a retry is safe.
+// NotCommitted implements dedupe.NotCommitted: the call had no side effect, so a retry is safe.
 func NotCommitted(err error) error { return withErrorClass(err, classNotCommitted) }
 
 // Unavailable implements dedupe.Unavailable: the provider is down. That implies [NotCommitted], unless the request may
@@ -90,7 +90,7 @@ func isUnavailable(err error) bool {
 	return err != nil && isUnavailable(errors.Unwrap(err))
 }
 
-// RetryWithNewKey implements dedupe.RetryWithNewKey: the call had no effect, and its retry needs a new key.
+// RetryWithNewKey implements dedupe.RetryWithNewKey: the call had no side effect, and its retry needs a new key.
 func RetryWithNewKey(err error) error { return withErrorClass(err, classNewKey) }
 
 // Permanent implements dedupe.Permanent: the request was declined, and no retry can help.
@@ -150,7 +150,7 @@ func classifyError(err error) (v errorEffectClass, delay time.Duration) {
 
 // classifyErrorTree searches all wrapped and joined errors. The most cautious class and the longest delay win.
 // It skips an [*Error], which comes from a nested operation, as when a handler calls dedupe.Do. That the inner
-// operation had no effect proves nothing about the handler's own calls.
+// operation had no side effect proves nothing about the handler's own calls.
 func classifyErrorTree(err error) (v errorEffectClass, delay time.Duration) {
 	switch e := err.(type) { //nolint:errorlint // walks the tree itself, node by node
 	case *Error:
@@ -213,8 +213,8 @@ func mayHaveReachedProvider(err error) bool {
 	return IsAnyError(err, context.DeadlineExceeded, context.Canceled)
 }
 
-// inDoubtIfCanceled withdraws the "no effect" of an error if the end of ctx has cut its call short. The provider may
-// have received that request, even if the handler has wrapped the error in Unavailable.
+// inDoubtIfCanceled withdraws the "no side effect" of an error if the end of ctx has cut its call short. The provider
+// may have received that request, even if the handler has wrapped the error in Unavailable.
 //
 // net/http reports such a call by the context's cause. That can be any error, so no list of errors can know it.
 func inDoubtIfCanceled(ctx context.Context, err error) error {

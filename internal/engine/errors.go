@@ -66,7 +66,7 @@ const (
 	decodeErrorPrefix = "decoding the message: "
 )
 
-// WrapDecodeError makes a decoder's error the error of an attempt without effect.
+// WrapDecodeError makes a decoder's error the error of an attempt without side effect.
 func WrapDecodeError(err error) error { return NotCommitted(fmt.Errorf(decodeErrorPrefix+"%w", err)) }
 
 // LoggableError returns the error of a handler or a lookup function as logs and spans may show it.

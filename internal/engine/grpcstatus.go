@@ -10,11 +10,11 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 )
 
-// A handler may mark an RPC error such as Unavailable as "no effect", although the server has acted. A retry could then
-// pay twice. This file recognizes such errors, so that the engine can ignore the mark.
+// A handler may mark an RPC error such as Unavailable as "no side effect", although the server has acted. A retry could
+// then pay twice. This file recognizes such errors, so that the engine can ignore the mark.
 
 // hasAmbiguousRPCStatus reports whether err holds a status of gRPC, Connect or Twirp that leaves open whether the
-// server has acted. Each of them gives one code to a refused connection, and to one that broke after the effect.
+// server has acted. Each of them gives one code to a refused connection, and to one that broke after the side effect.
 // Package httpretryguard, which watches a handler's HTTP requests, cannot tell the two apart: grpc-go does not use
 // net/http, and the others may get the code from a proxy, or while they read the body of a response.
 //
@@ -70,7 +70,7 @@ func countAmbiguousRPCStatuses(text string) (n int) {
 //
 // gRPC makes the other codes by itself, also after the server has acted: Unavailable for a broken connection, Internal
 // and Canceled for a reset stream, DeadlineExceeded, Unknown for a panic, ResourceExhausted for a response that is too
-// large, and Unimplemented for a missing response. DataLoss says nothing about the effect.
+// large, and Unimplemented for a missing response. DataLoss says nothing about the side effect.
 // See https://grpc.io/docs/guides/status-codes/ and https://github.com/grpc/grpc/blob/master/doc/statuscodes.md.
 func isRPCRejection(code string) bool {
 	switch strings.ToLower(strings.ReplaceAll(code, "_", "")) { // gRPC writes NotFound, and the others not_found.

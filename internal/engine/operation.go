@@ -30,8 +30,8 @@ import (
 // Invariants:
 //   - Every write carries owner. Once the record has another owner, the rules reject all of them.
 //   - Only one write is under way at a time, and each starts from rec.
-//   - A step's effect starts only after the rules have accepted its StartStep or its claim has started it, and while
-//     lease has time left.
+//   - A step's side effect starts only after the rules have accepted its StartStep or its claim has started it, and
+//     while lease has time left.
 //   - A step's outcome waits in unsavedSteps until a write has carried it. So the rules see rec plus unsavedSteps.
 //   - Once ended is set, no step begins, and no message or transaction joins the completion.
 type Operation struct {

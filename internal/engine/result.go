@@ -19,9 +19,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file prepares a handler's result for the store, and returns it to duplicates. The effect has happened by then,
-// so a body that cannot be stored is dropped, and the operation still completes. The second half lets a handler add
-// outbox messages or a database transaction to the write that completes it.
+// This file prepares a handler's result for the store, and returns it to duplicates. The side effect has happened by
+// then, so a body that cannot be stored is dropped, and the operation still completes. The second half lets a handler
+// add outbox messages or a database transaction to the write that completes it.
 
 // A ResultStorage compresses, encrypts and offloads bodies on their way to the store. Package results implements it.
 // It is safe for concurrent use.
@@ -80,7 +80,7 @@ func (eng *Engine) encodeResult(
 }
 
 // dropUnstorableBody logs why a body cannot be stored, and returns a result that fits any store.
-// Outbox messages stay, because they are effects. Package outbox limits their size.
+// Outbox messages stay, because they are side effects. Package outbox limits their size.
 func (eng *Engine) dropUnstorableBody(ctx context.Context, key store.Key, res store.Result, err error) store.Result {
 	log, why := eng.loggerForKey(key).ErrorContext, cmp.Or(res.Omitted, store.OmittedStorageFailed)
 	if errors.Is(err, store.ErrTooLarge) {
@@ -244,7 +244,7 @@ func (op *Operation) checkAmendableLocked() error {
 
 // finalizeResult merges the additions into the handler's result, and prepares it for the store.
 func (op *Operation) finalizeResult(ctx context.Context, res *store.Result) {
-	// The effect has happened, so it is too late to check these messages and reject them.
+	// The side effect has happened, so it is too late to check these messages and reject them.
 	if len(res.OutboxMessages) > 0 {
 		op.logger().ErrorContext(ctx, "messages in a handler's Result.OutboxMessages are not sent: use outbox.Send",
 			"messages", len(res.OutboxMessages))

@@ -33,8 +33,8 @@ const (
 		"deploy that again, or allow a retry if the present handler has the same steps"
 )
 
-// reliesOnDownstreamKey reports whether only the provider's memory of a key keeps a rerun from repeating an effect.
-// MayHaveUnrecordedEffect says that an earlier attempt may have had an effect that the record does not
+// reliesOnDownstreamKey reports whether only the provider's memory of a key keeps a rerun from repeating a side effect.
+// MayHaveUnrecordedEffect says that an earlier attempt may have had a side effect that the record does not
 // show as completed.
 func reliesOnDownstreamKey(rec *store.Record) bool {
 	return rec.MayHaveUnrecordedEffect() && !rec.Downstream.KeyExpiresAt.IsZero()
@@ -71,8 +71,8 @@ func (m *stateMachine) checkProviderWillDedupe(rec *store.Record, e Claim) coded
 // It returns the zero reason if the handler may run.
 //
 // A step is a recorded call to a provider. A retry skips a completed one only if its handler asks for it through
-// dedupe.Step. A consumer.Job never does, and would repeat the effect. A plain handler, whose recovery does not require
-// steps, may or may not. That shows only afterwards, so it may follow only another plain handler.
+// dedupe.Step. A consumer.Job never does, and would repeat the side effect. A plain handler, whose recovery does not
+// require steps, may or may not. That shows only afterwards, so it may follow only another plain handler.
 func checkHandlerCompatible(rec *store.Record, e Claim) codedReason {
 	switch {
 	// No step has completed (Partial) or was left without a definite result, so there is none to repeat.
@@ -140,7 +140,7 @@ func ProviderMayNotDedupe(rec *store.Record) bool {
 	return rec.ReasonCode == store.ReasonKeyNotReliedOn || rec.ReasonCode == store.ReasonKeyExpired
 }
 
-// downstreamKeyExpired reports whether the provider may have forgotten the key of an attempt that may have had an
+// downstreamKeyExpired reports whether the provider may have forgotten the key of an attempt that may have had a side
 // effect. The expiry stored in the record counts too, because a later deploy may have a longer key TTL, or none.
 func (m *stateMachine) downstreamKeyExpired(mayHaveEffect bool) bool {
 	over := func(t time.Time) bool { return !t.IsZero() && m.laterNow.After(t) }

@@ -15,13 +15,13 @@ import (
 // So the first claim sets Recovery.RepeatableJob, and a claim by any other handler or recovery clears it permanently.
 
 // isRepeatableJob tells AtLeastOnce from SameKey by HandlerKind. HandlerPlain means that the recovery does not require
-// effects to be inside dedupe.Step, and SameKey always requires that.
+// side effects to be inside dedupe.Step, and SameKey always requires that.
 func (c Claim) isRepeatableJob() bool {
 	return c.IsJob && c.Mode == store.Rerun && c.HandlerKind == store.HandlerPlain
 }
 
-// terminateJob ends a repeatable job that gives up although it may have had an effect. Its state is "terminated",
-// because "failed" would promise that nothing happened. The reason code keeps the possible effect.
+// terminateJob ends a repeatable job that gives up although it may have had a side effect. Its state is "terminated",
+// because "failed" would promise that nothing happened. The reason code keeps the possible side effect.
 func (m *stateMachine) terminateJob(next *store.Record, reason string) Decision {
 	return m.decideWrite(m.toTerminated(next, reason), outcome.Applied).withReasonCode(store.ReasonJobGivenUp)
 }

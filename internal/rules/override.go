@@ -88,13 +88,13 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	if m.rec.State == store.StateUnknown || m.rec.State == store.StateInProgress {
 		next.Attention.Reasons |= store.AttentionUnknown
 	}
-	// Unless the effects are known, Doubt must be set. It keeps a later decline from ending the record as failed, which
-	// would promise that nothing happened. DoubtResolvedForRetry still counts as Doubt: the operator has found no
-	// effect, but a request may be in flight.
+	// Unless the side effects are known, Doubt must be set. It keeps a later decline from ending the record as failed,
+	// which would promise that nothing happened. DoubtResolvedForRetry still counts as Doubt: the operator has found no
+	// side effect, but a request may be in flight.
 	if effectsAreKnown(m.rec) {
 		rotateDownstreamKeys(next)
 	} else {
-		// The keys stay, because the provider's memory prevents a second effect.
+		// The keys stay, because the provider's memory prevents a second side effect.
 		next.Doubt = store.DoubtResolvedForRetry
 	}
 	next.Lease.Owner = e.NewOwner
@@ -109,7 +109,7 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	return m.decideWrite(m.toRetryable(next, e.Reason, 0), outcome.Applied)
 }
 
-// effectsAreKnown reports whether the record rules out any effect beyond its completed steps.
+// effectsAreKnown reports whether the record rules out any side effect beyond its completed steps.
 func effectsAreKnown(rec *store.Record) bool {
 	// Ending a record clears Doubt, which MayHaveUnrecordedEffect tests. For a job that was terminated although an
 	// attempt may have taken effect, the reason code keeps that fact, and EndedInDoubt reads it.

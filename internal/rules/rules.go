@@ -157,7 +157,7 @@ func rerunAllowed(rec *store.Record) bool {
 	return rec.Recovery.Mode == store.Rerun || rec.Recovery.Mode == store.RerunUnlessStarted && !hasStartedStep(rec)
 }
 
-// crashMayHideEffect reports whether an attempt under AtLeastOnce or SameKey can have had an effect beyond its
+// crashMayHideEffect reports whether an attempt under AtLeastOnce or SameKey can have had a side effect beyond its
 // completed steps. Either a step was under way, or the record has no steps and that proves nothing, because this kind
 // of handler saves the write for its first one. Under the other recoveries, such an attempt makes the record unknown
 // instead.

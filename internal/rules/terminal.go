@@ -12,7 +12,7 @@ import (
 // calls to providers, with the provider's ids, its labels and the time of its end.
 // Operators and programs read them until the record expires, and compare them with the provider's statement.
 //
-// A failed operation had no effect. A terminated one may have had one, such as an operator's payment by hand.
+// A failed operation had no side effect. A terminated one may have had one, such as an operator's payment by hand.
 //
 // No transition depends on the steps of a completed record.
 
@@ -39,7 +39,7 @@ func finalizeStepsOnCompletion(next *store.Record) {
 // LastStepDeclined reports whether a handler has succeeded after a decline, with no completed step after it.
 // Monitoring counts these, because no fallback has replaced the declined step.
 func LastStepDeclined(rec *store.Record) bool {
-	if rec.State != store.StateCompleted || rec.EndedBy != "" { // An operator who resolves it confirms its effect.
+	if rec.State != store.StateCompleted || rec.EndedBy != "" { // An operator who resolves it confirms its side effect.
 		return false
 	}
 	for _, step := range slices.Backward(rec.Steps) {
@@ -84,7 +84,7 @@ func trimTerminalRecord(next *store.Record) {
 	}
 }
 
-// resetInterruptedStep records that the interrupted step of a failed or terminated operation had no effect.
+// resetInterruptedStep records that the interrupted step of a failed or terminated operation had no side effect.
 // The step stays, so that a booking under its key can be traced to this record.
 func resetInterruptedStep(next *store.Record) {
 	if i := interruptedStepIndex(next); i >= 0 {

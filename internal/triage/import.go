@@ -37,9 +37,8 @@ func (c *Client) PlanImport(ctx context.Context, keys []dedupe.Key, opts RateAnd
 	return c.planImport(ctx, ImportPlan{}, keys, opts)
 }
 
-// PlanImportAsTerminated is [Client.PlanImport] for operations that have failed without an effect,
-// such as declined payments.
-// Their messages and requests then run only if an operator allows a retry.
+// PlanImportAsTerminated is [Client.PlanImport] for operations that have failed without a side effect, such as declined
+// payments. Their messages and requests then run only if an operator allows a retry.
 func (c *Client) PlanImportAsTerminated(
 	ctx context.Context, keys []dedupe.Key, opts RateAndProgressOptions,
 ) (ImportPlan, error) {

@@ -81,7 +81,7 @@ type DiscrepancyKind string
 const (
 	// Duplicate: The step was booked more than once, or under another id than its record has.
 	Duplicate  DiscrepancyKind = "duplicate"
-	Unexpected DiscrepancyKind = "unexpected" // The step was booked, but its record says that it had no effect.
+	Unexpected DiscrepancyKind = "unexpected" // The step was booked, but its record says that it had no side effect.
 	Returned   DiscrepancyKind = "returned"   // The statement shows the step's payment as declined or returned.
 	Missing    DiscrepancyKind = "missing"    // The record says that the step took effect, but no line has it.
 	NoRecord   DiscrepancyKind = "no_record"  // No record has the line's key or id.

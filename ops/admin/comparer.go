@@ -140,7 +140,8 @@ func (c *statementComparer) addRecord(rec *store.Record, mentioned bool) {
 		effects = append(effects, c.matchStepToLines(rec, step, mentioned))
 	}
 	// Such a record may no longer show every step that it ran, so its lines are searched for after the scan. A failed
-	// attempt drops a step without effect, and an operator's retry of a failed operation (KeyEpoch) drops all steps.
+	// attempt drops a step without side effect, and an operator's retry of a failed operation (KeyEpoch) drops all
+	// steps.
 	if rec.State != store.StateCompleted || len(rec.Steps) == 0 || rec.Downstream.KeyEpoch > 0 {
 		maxCounters := keyEpochAndGeneration{
 			generation: rec.Downstream.VoidGeneration, keyEpoch: rec.Downstream.KeyEpoch,
@@ -227,7 +228,7 @@ func (c *statementComparer) matchStepToLines(
 // run, because under some recoveries the first step begins without a write.
 func expectedEffectIfUnrecorded(rec *store.Record) expectedStepOutcome {
 	switch {
-	// The latest attempt has no outcome, or an earlier one may have had an unconfirmed effect.
+	// The latest attempt has no outcome, or an earlier one may have had an unconfirmed side effect.
 	case rec.State == store.StateInProgress, rec.State == store.StateUnknown, rec.MayHaveUnrecordedEffect():
 		return effectUnknown
 	case rec.State == store.StateCompleted && len(rec.Steps) == 0:

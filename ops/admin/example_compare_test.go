@@ -43,8 +43,8 @@ func ExampleClient_Compare() {
 	export := "id,reference,status\n"
 	_, err = dedupe.Do(ctx, client, key, []byte(`{}`), dedupe.AtMostOnce(),
 		func(ctx context.Context, op *dedupe.Operation) (string, error) {
-			return dedupe.Step(ctx, op, "refund", func(_ context.Context, key string) (string, error) {
-				export += "re_1," + key + ",paid\nre_2," + key + ",paid\n"
+			return dedupe.Step(ctx, op, "refund", func(_ context.Context, downstreamKey string) (string, error) {
+				export += "re_1," + downstreamKey + ",paid\nre_2," + downstreamKey + ",paid\n"
 				return "re_2", nil
 			})
 		})

@@ -39,7 +39,7 @@ const warnRegionUnreadable = "its active region cannot be read, " +
 //     failing, only the write that reads waits for the response.
 //   - No status counts after maxRegionStatusAge. A region's outage both fails the read and causes the failover, so a
 //     process with an older status knows no more than a new one.
-//   - An attempt that was claimed here may write until it ends. Its effect happens anyway, and must be recorded.
+//   - An attempt that was claimed here may write until it ends. Its side effect happens anyway, and must be recorded.
 type activeRegionGuard struct {
 	last        atomic.Pointer[cachedRegionStatus] // nil before the first
 	refreshLock chan struct{}                      // lets one caller read for all

@@ -15,7 +15,9 @@ import (
 // Members of the attribute steps. Each is a list with one element for each step, because DynamoDB bills a name every
 // time it occurs. That keeps a record with five steps and its labels below 1 KiB.
 //
-// An unset value is NULL. A list without any value is left out.
+// An unset value is NULL. A list without any value is left out. Here, reserve is completed and pay is started:
+//
+//	{"name": ["reserve", "pay"], "started_at": [1796126400123, 1796126400456], "provider_id": ["hold_1", null]}
 const (
 	stepAttrName          = "name"           // S, never NULL, so this list gives the number of steps
 	stepAttrStartedAt     = "started_at"     // N

@@ -128,7 +128,7 @@ func acquireSlotAndBegin[T driverTx](
 	case !errors.Is(context.Cause(ctx), errNoConnection):
 		return tx, wrapError("begin", pgtable.WithAdvice(ctx, err))
 	case engine.OperationOf(op).Engine().Config().Transactional:
-		// The handler has no effect outside this transaction, so nothing has happened, and a retry is safe.
+		// The handler has no side effect outside this transaction, so nothing has happened, and a retry is safe.
 		return tx, dedupe.Unavailable(wrapError("begin", errNoConnection))
 	}
 	return tx, wrapError("begin", errNoConnection) // The handler may already have called a provider.

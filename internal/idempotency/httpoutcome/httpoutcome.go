@@ -1,5 +1,5 @@
-// Package httpoutcome says what an HTTP response tells about its request's effect. The middleware reads its handlers'
-// responses with it, and the client reads the server's, so the two cannot disagree.
+// Package httpoutcome says what an HTTP response tells about its request's side effect. The middleware reads its
+// handlers' responses with it, and the client reads the server's, so the two cannot disagree.
 package httpoutcome
 
 import (
@@ -25,9 +25,9 @@ type RequestOutcome uint8
 const (
 	Unknown      RequestOutcome = iota // The request may have taken effect.
 	Completed                          // The request took effect.
-	Declined                           // The request had no effect, and a repeat would get the same response.
-	NotCommitted                       // The request had no effect, and a repeat may succeed.
-	Redirected                         // The request had no effect, and belongs at another address.
+	Declined                           // The request had no side effect, and a repeat would get the same response.
+	NotCommitted                       // The request had no side effect, and a repeat may succeed.
+	Redirected                         // The request had no side effect, and belongs at another address.
 )
 
 // A Classification is what [Classify] finds in a response.
@@ -65,7 +65,7 @@ func Classify(status int, header http.Header, body []byte) Classification {
 	return m
 }
 
-// statusClientGone is nginx's and Connect's status for a canceled request. The cancellation may follow the effect.
+// statusClientGone is nginx's and Connect's status for a canceled request. The cancellation may follow the side effect.
 const statusClientGone = 499
 
 func classifyStatus(status int) Classification {
@@ -84,7 +84,7 @@ func classifyStatus(status int) Classification {
 		return Classification{Outcome: Unknown, Retryable: true}
 	}
 	switch {
-	case status < http.StatusBadRequest: // Handlers return 301, 302 or 303 after an effect, to show a receipt.
+	case status < http.StatusBadRequest: // Handlers return 301, 302 or 303 after a side effect, to show a receipt.
 		return Classification{Outcome: Completed}
 	case status < http.StatusInternalServerError:
 		return Classification{Outcome: Declined}

@@ -32,6 +32,37 @@
 // To implement the digest in another language, use tests/compat/v0.1/fingerprints.json, which lists inputs, canonical
 // forms and digests. An independent program, testdata/reference.py, generated them.
 //
+// # The canonical form of JSON
+//
+// The canonical form is JSON without insignificant white space or a final newline, and follows these rules:
+//
+//   - Members are sorted by name: by the bytes of the name's UTF-8 form, which
+//     is the order of code points. RFC 8785 sorts by UTF-16 code units instead,
+//     which differs for characters beyond U+FFFF. Elements of arrays keep their
+//     order.
+//   - Numbers are exact decimals of any length and never pass through a float:
+//     the digits without zeros at either end, then, unless it is zero, "e" and
+//     the power of ten that they are multiplied by. 4200, 4200.0 and 4.2e3 are
+//     42e2; 0.001 is 1e-3; 10 is 1e1; 7 is 7. Zero is 0, whatever its sign and
+//     exponent. 9007199254740993 keeps its last digit.
+//   - Strings are compared by their characters, however they are spelled: the
+//     escapes \/ and \u003c equal the literals. They are written as RFC 8785
+//     writes them: \" and \\, then \b \t \n \f \r, \u and four lower-case hex digits for the
+//     other characters below U+0020, and everything else literally.
+//   - There is no Unicode normalization: composed and decomposed letters are
+//     different strings, and may both be members of one object.
+//
+// Two readers of one message must never see different requests. So input that parsers disagree about does not count as
+// JSON:
+//
+//   - a member name that occurs twice in an object, however it is escaped;
+//   - two names in an object that differ only in case (by Unicode simple case folding, as in encoding/json),
+//     unless Volatile or Select leaves both out;
+//   - invalid UTF-8, half a surrogate pair, or a byte order mark;
+//   - anything but white space after the value.
+//
+// The limits are ±1,000 for a number's power of ten, 128 levels of nesting, and 16 MiB.
+//
 // # Schemes
 //
 // The scheme in front of the colon names the rules that a digest was made by:

@@ -27,6 +27,8 @@ import (
 // KeepForever as a [Config.Retention] stores entries without an expiry.
 const KeepForever time.Duration = -1
 
+// The partition key holds the tenant, the operation and the key's hash, never the key itself. The sort key holds the
+// time and the ID, so an entry that is written twice replaces itself. Entries that are kept forever lack expires_at.
 const (
 	attrOperation      = "operation"
 	attrEntryAt        = "entry_at"
