@@ -38,9 +38,7 @@ type ExhaustedFilter struct {
 
 	// OlderThan spares recent jobs, which somebody may still want to redrive. It counts from the last claim.
 	OlderThan time.Duration
-	// Limit is the most jobs to take, not counting the skipped ones.
-	//
-	// The default is 1,000.
+	// Limit is the most jobs to take, not counting the skipped ones. Zero means 1,000.
 	Limit int
 }
 
