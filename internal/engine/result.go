@@ -19,9 +19,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file prepares a handler's result for the store, and replays it to duplicates. The effect has happened by then,
-// so a body that cannot be stored is dropped, and the operation still completes. The second half lets a handler add
-// outbox messages or a database transaction to the write that completes it.
+// This file prepares a handler's result for the store, and returns it to duplicates. The side effect has happened by
+// then, so a body that cannot be stored is dropped, and the operation still completes. The second half lets a handler
+// add outbox messages or a database transaction to the write that completes it.
 
 // A ResultStorage compresses, encrypts and offloads bodies on their way to the store. Package results implements it.
 // It is safe for concurrent use.
@@ -32,7 +32,7 @@ type ResultStorage interface {
 	EncodeResult(ctx context.Context, eng *Engine, rec store.Record, writer string, res store.Result) (store.Result,
 		error)
 	// DecodeResult is the inverse of EncodeResult. res is the stored result of rec,
-	// without its body if that must not be replayed.
+	// without its body if duplicates must not get that.
 	DecodeResult(ctx context.Context, eng *Engine, rec store.Record, res store.Result) (store.Result, error)
 	// EncodeMessage compresses and encrypts an operation's nth outbox message, counted from 0.
 	EncodeMessage(ctx context.Context, key store.Key, n int, o *store.OutboxMessage) error
@@ -80,7 +80,7 @@ func (eng *Engine) encodeResult(
 }
 
 // dropUnstorableBody logs why a body cannot be stored, and returns a result that fits any store.
-// Outbox messages stay, because they are effects. Package outbox limits their size.
+// Outbox messages stay, because they are side effects. Package outbox limits their size.
 func (eng *Engine) dropUnstorableBody(ctx context.Context, key store.Key, res store.Result, err error) store.Result {
 	log, why := eng.loggerForKey(key).ErrorContext, cmp.Or(res.Omitted, store.OmittedStorageFailed)
 	if errors.Is(err, store.ErrTooLarge) {
@@ -162,7 +162,7 @@ func (eng *Engine) ReplayResult(ctx context.Context, rec store.Record) (store.Re
 	return res, nil
 }
 
-// redactForReplay withholds a body that must not be replayed.
+// redactForReplay withholds a body that duplicates must not get.
 func (eng *Engine) redactForReplay(rec store.Record) (store.Result, error) {
 	switch res := rec.Result; {
 	// A failed record can have a result too: the error response of an HTTP route.
@@ -220,7 +220,7 @@ func (op *Operation) AmendResult(edit func(rec store.Record, additions *store.Re
 
 // RestrictResultReplay lets edit set Replay and ValidUntil, with which a handler keeps a result such as a one-time
 // token from duplicates. Unlike [Operation.AmendResult], it also works inside a step: if the call were rejected there,
-// the token would be stored and replayed.
+// the token would be stored and given to duplicates.
 func (op *Operation) RestrictResultReplay(edit func(additions *store.Result)) {
 	op.mu.Lock()
 	defer op.mu.Unlock()
@@ -244,7 +244,7 @@ func (op *Operation) checkAmendableLocked() error {
 
 // finalizeResult merges the additions into the handler's result, and prepares it for the store.
 func (op *Operation) finalizeResult(ctx context.Context, res *store.Result) {
-	// The effect has happened, so it is too late to check these messages and reject them.
+	// The side effect has happened, so it is too late to check these messages and reject them.
 	if len(res.OutboxMessages) > 0 {
 		op.logger().ErrorContext(ctx, "messages in a handler's Result.OutboxMessages are not sent: use outbox.Send",
 			"messages", len(res.OutboxMessages))

@@ -27,6 +27,8 @@ import (
 // KeepForever as a [Config.Retention] stores entries without an expiry.
 const KeepForever time.Duration = -1
 
+// The partition key holds the tenant, the operation and the key's hash, never the key itself. The sort key holds the
+// time and the ID, so an entry that is written twice replaces itself. Entries that are kept forever lack expires_at.
 const (
 	attrOperation      = "operation"
 	attrEntryAt        = "entry_at"
@@ -43,8 +45,10 @@ const defaultRetention = 400 * 24 * time.Hour
 
 // Config holds the settings of a [Table]. A zero field means its default.
 type Config struct {
-	// Retention is how long an entry is kept. Set it to what your auditors ask for, or to [KeepForever].
-	// Default: 400 days. It counts from the entry's time, and DynamoDB's TTL may delete the entry days later.
+	// Retention is how long an entry is kept. Set it to what your auditors ask for, or to [KeepForever]. DynamoDB's TTL
+	// may delete an entry days later.
+	//
+	// The default is 400 days.
 	Retention time.Duration
 }
 
@@ -94,7 +98,7 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 }
 
 // Append implements [audit.Sink]. It makes one BatchWriteItem call per 25 entries, and retries unprocessed entries with
-// back-off until ctx ends. An entry costs one write unit per KB, rounded up. Most entries are under 1 KB.
+// backoff until ctx ends. An entry costs one write unit per KB, rounded up. Most entries are under 1 KB.
 // Outcomes and operators' entries get a copy each, so that [Table.Outcomes] and [Table.Decisions] need no index.
 func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
 	puts := make([]types.WriteRequest, 0, len(entries))
@@ -176,10 +180,8 @@ func stringAttr(s string) types.AttributeValue { return &types.AttributeValueMem
 // Open opens a table using the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on). opts change how
 // the environment is read.
 //
-// Open checks the table's keys with one DescribeTable call, and its error says how to fix a problem. If that call is
-// denied, Open skips the check, because a worker only needs to write. The first append then reveals any problem.
-// Open also skips the check if DynamoDB or the service that issues credentials is overloaded.
-// To check TTL too, use [Table.Check].
+// It checks the table's keys with one DescribeTable call, and its error says how to fix a problem. It skips the check
+// if that call is denied or AWS is overloaded. To check TTL too, use [Table.Check].
 func Open(ctx context.Context, table string, cfg Config, opts ...func(*config.LoadOptions) error) (*Table, error) {
 	env, _, err := awsclient.LoadConfig(ctx, "DYNAMODB", opts...)
 	if ctx.Err() == nil && awsclient.IsTransientConfigError(err) { // The first append asks for credentials again.
