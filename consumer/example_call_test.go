@@ -14,17 +14,17 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// The bank pays, but its response is lost. The retry has the same key, so the bank only repeats its response.
+// The bank pays, but its response is lost. The retry has the same downstream key, so the bank does not pay again.
 func ExampleCall() {
 	type Refund struct{ Cents int }
 
-	paid := map[string]string{} // the bank's refunds, by key
-	refund := func(ctx context.Context, key string, r Refund) (id string, err error) {
-		if id, ok := paid[key]; ok {
+	paid := map[string]string{} // the bank's refunds, by downstream key
+	refund := func(ctx context.Context, downstreamKey string, r Refund) (id string, err error) {
+		if id, ok := paid[downstreamKey]; ok {
 			fmt.Println("the bank knows the key, and returns", id)
 			return id, nil
 		}
-		paid[key] = "re_1"
+		paid[downstreamKey] = "re_1"
 		fmt.Println("the bank pays", r.Cents, "cents for", consumer.KeyFromContext(ctx).ID)
 		return "", errors.New("timeout")
 	}

@@ -32,8 +32,8 @@ func sendSorry(_ context.Context, customer string) error {
 // The handler gives up at its third attempt. The customer is told once the failure is stored.
 func ExampleIsLastAttempt() {
 	var bank lockedBank
-	charge := func(ctx context.Context, key string, c Charge) (string, error) {
-		id, err := bank.Charge(ctx, key, c)
+	charge := func(ctx context.Context, downstreamKey string, c Charge) (string, error) {
+		id, err := bank.Charge(ctx, downstreamKey, c)
 		if consumer.IsLastAttempt(ctx, err) {
 			return "", dedupe.GiveUp(err, func(ctx context.Context) error { return sendSorry(ctx, c.Customer) })
 		}

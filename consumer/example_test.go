@@ -33,8 +33,8 @@ func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	pay := func(ctx context.Context, op *dedupe.Operation, r refundRequest) (refundReceipt, error) {
-		id, err := dedupe.Step(ctx, op, "refund", func(_ context.Context, key string) (string, error) {
-			fmt.Printf("paying %d back for %s, with a key of %d characters\n", r.Amount, r.Charge, len(key))
+		id, err := dedupe.Step(ctx, op, "refund", func(_ context.Context, downstreamKey string) (string, error) {
+			fmt.Printf("paying %d back for %s, with a key of %d characters\n", r.Amount, r.Charge, len(downstreamKey))
 			return "re_1", nil
 		})
 		return refundReceipt{ID: id}, err

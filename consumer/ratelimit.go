@@ -21,7 +21,8 @@ const (
 	maxRateLimitWait = 10 * time.Second
 )
 
-// A TenantLimiter slows down tenants that create many keys. Package ratelimit has one. It is called concurrently.
+// A TenantLimiter slows down tenants that send many new keys. Package ratelimit has one. Its methods must be safe for
+// concurrent use.
 type TenantLimiter interface {
 	// Available reports whether the tenant may make a key now.
 	Available(tenant string) bool

@@ -14,7 +14,8 @@ const (
 	DefaultCreatedAtAttribute = "Operation-Created-At"
 )
 
-// A Message is one delivery of one message.
+// A Message is one delivery of a message. A handler gets it from consumer.MessageFromContext, and usually needs only
+// its ID, Attributes and Body. The fields from Type on are for sources and tools.
 type Message struct {
 	ID           string // the broker's id, if it has one: the same on each redelivery, and new after a redrive
 	Group        string // messages of one group run one at a time and in order; empty means no order
@@ -22,11 +23,12 @@ type Message struct {
 	Body         []byte    // nil and empty differ where the broker can tell them apart
 	SentAt       time.Time // by the broker's clock; zero if unknown
 	ReceiveCount int       // the number of deliveries, including this one; 0 if unknown
-	// PolledAt is when the poll began that brought the message. Set it only if the message has a Group, and an earlier
-	// call of Receive started that poll. Without it, the message could overtake one that was nacked in between.
+	// PolledAt is when the poll began that brought the message. A source sets it only if the message has a Group, and
+	// an earlier call of Receive started that poll. The worker then keeps it from overtaking a message that was nacked
+	// in between.
 	PolledAt time.Time
-	// SentAtSource says where SentAt comes from, such as an SNS envelope, unless that is simply the broker's clock. A
-	// worker rejects a message so old that its key may have been forgotten, and the error quotes this text.
+	// SentAtSource says where SentAt comes from, such as an SNS envelope, unless it is the broker's clock. The dead
+	// letter of a message that is too old quotes it.
 	SentAtSource string
 
 	// Topic is the Kafka topic that the message was sent to, even if it now comes from the retry topic.
@@ -39,20 +41,19 @@ type Message struct {
 
 	// Type is the kind of event. Two messages with one key but different types are different requests.
 	Type string
-	// FingerprintBody is the part of Body that a repeat of the event has too.
-	// If it is set, it is compared in place of Body to tell a duplicate from another request with the same key.
+	// FingerprintBody is the part of Body that is equal in all duplicates. If it is set, it is compared in place of
+	// Body.
 	FingerprintBody []byte
 	// Ignore says that the message asks for no work, as S3's test event does. It is acked without a run.
 	Ignore bool
-	// EnvelopeField names the member of Body that holds the payload,
-	// if Body is an envelope that the source has left closed.
-	// Hint then says how to open it.
+	// EnvelopeField names the member of Body that holds the payload, if Body is an envelope that the source has not
+	// opened. Hint then says how to open it.
 	EnvelopeField string
 
 	// Hint may explain why a key or payload is missing, and what to do about it. It never quotes the message.
 	Hint string
-	// DecodeErr says why the source could not read the message. It never quotes the message.
-	// No handler may get such a message. If it wraps dedupe.ErrMissingKey, a worker with other settings may accept it.
+	// DecodeErr says why the source could not read the message, without quoting it. The worker dead-letters such a
+	// message without a run. If it wraps dedupe.ErrMissingKey, a worker with other settings may accept the message.
 	DecodeErr error
 	// DeadLetterReason is the reason code of a message that is or was a dead letter. It is empty if unknown, as
 	// when SQS has moved the message.
@@ -61,8 +62,8 @@ type Message struct {
 	// [Settlement].Identity. A producer can forge it.
 	Identity string
 
-	// Revoked is closed when the delivery is no longer this worker's. The worker then cancels the handler.
-	// It may be nil.
+	// Revoked is closed when the delivery is no longer this worker's. The worker then cancels the handler, which can
+	// leave its outcome unknown, so prefer Reassigned. It may be nil.
 	Revoked <-chan struct{}
 	// Reassigned is closed when another worker will get the message. A running handler goes on, but no new one starts.
 	// It may be nil.

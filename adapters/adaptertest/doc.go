@@ -9,37 +9,19 @@
 //		})
 //	}
 //
-// Each test case is a subtest with its own queue. A failure begins with the broken guarantee.
+// Each case is a subtest with its own queue, and a failure begins with the broken guarantee. The suite skips the cases
+// that don't apply to your [queue.Capabilities], [Harness] and [Queue], so read the output of go test -v once.
 //
-// The suite skips test cases that do not apply. It goes by the source's [queue.Capabilities], by the [Harness], and by
-// which functions of the [Queue] are nil. Read the skipped tests in go test -v once. Workers compete for single
-// messages only if the source has a visibility timeout. With any other source, one worker plays both parts.
-//
-// Run a broker in the process on fake time ([Harness.FakeTime]), and the suite takes about a second.
-// On real time the checks wait for visibility timeouts, so choose a short one.
-// That weakens the checks that a message returns at once. Use both kinds of time if you can.
-//
-// A hanging call is a failure. If it hangs for over a day of fake time, synctest also panics.
-//
-// If a server is known to fail a case, list it in [Harness.KnownFailures] with the reason.
+// With a broker in the test's process and [Harness].FakeTime, the suite takes about a second. On real time it waits for
+// visibility timeouts, so choose a short one. Use both if you can, and turn on the race detector.
 //
 // This package's API is not promised: any release may change it.
 //
-// # What is not tested
+// # What you must test yourself
 //
-//   - Failing brokers: errors, late responses, repeated calls, a broken configuration,
-//     and which errors wrap [queue.ErrMisconfigured].
-//   - Contexts that end during a call, except for Receive.
-//   - Dead letters that are interrupted, too large or no longer held, and whether the copy keeps its group.
-//   - Whether Settle reports that a nacked message has moved elsewhere, such as to a retry topic.
-//   - [queue.Settlement].History, and whether a received dead letter has its Identity.
-//   - Whether MaxRedeliveryAge and Window are right for the broker.
-//     MaxRedeliveryAge is only compared with the harness's number.
-//   - When and where an abandoned message returns. The suite only checks that it is not lost.
-//   - Rebalances beyond one [Queue.Revoke], and more than two workers (more than one without a visibility timeout).
-//   - The order of messages without a group, and more than ten messages of a group in one batch.
-//   - Sizes beyond [Harness.MaxBodyBytes] and [Harness.MaxAttributeBytes], and more than fifty messages.
-//   - More than 40 extensions of a message (5 on real time), and limits that take hours to reach.
-//   - LastPoll of an idle queue on real time, unless [Harness.MaxPollTime] is set.
-//   - Speed, memory and data races. Run the suite with the race detector too.
+//   - A broker that fails or responds late, and which errors wrap [queue.ErrMisconfigured].
+//   - Dead letters that are interrupted or too large, and whether a received one has its Identity and its original
+//     time.
+//   - Whether MaxRedeliveryAge and Window are right for your broker.
+//   - Retry topics, rebalances among several workers, large backlogs, and limits that take hours to reach.
 package adaptertest

@@ -115,9 +115,8 @@ type Harness struct {
 	// New creates an empty queue for one test case. ctx ends when that test case has been checked.
 	New func(ctx context.Context) (*Queue, error)
 
-	// VisibilityTimeout is how long a received message stays hidden, and so how soon a dead worker's messages return.
-	// The checks need at least one second, or three on real time.
-	// It is required even if the broker has no such timeout.
+	// VisibilityTimeout is how long a received message stays hidden: at least one second, or three on real time. It is
+	// required even if the broker has no such timeout, and then says how soon a dead worker's messages return.
 	VisibilityTimeout time.Duration
 	// Resolution is the unit in which the broker counts delays, so a message may come this much late. It is required.
 	Resolution time.Duration

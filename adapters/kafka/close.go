@@ -10,15 +10,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Close implements [queue.Source]. It commits finished records and leaves the group, so that other members get the rest
-// at once.
+// Close implements [queue.Source]. It commits the finished records and leaves the group, so that other members take
+// over at once. A consumer calls it at the end of its Run.
 //
-// Close waits at most 8 s for the broker, and less if ctx has a deadline. A silent broker is no error, because a lost
-// commit only costs duplicates. Close fails if ctx ends within 4.5 s, or is canceled, before the work is done.
-// The work then goes on in the background.
+// Close waits at most 8 seconds. A silent broker is no error, because a lost commit only causes duplicates. Close fails
+// if ctx is canceled, or ends within 4.5 seconds, before the work is done.
 //
-// After [Source.Redrive], Close also fails unless the broker has confirmed a commit that covers each dead letter that
-// was sent back. Without that commit, the next redrive would send them again.
+// After [Source.Redrive], it also fails if the commit misses a dead letter that was sent back. The next redrive would
+// send that one again.
 func (s *Source) Close(ctx context.Context) error {
 	s.mu.Lock()
 	first := !s.closed

@@ -35,45 +35,67 @@ const (
 type Config struct {
 	// Brokers are the bootstrap addresses, such as kafka-1.example.com:9092. Required.
 	Brokers []string
-	// Group is the consumer group. Kafka stores the positions under this name, so a new group reads from the start.
-	// Required.
+	// Group is the consumer group. A new group reads the topic from its start, so keep the group of the consumer that
+	// you replace, or its work runs again. Required.
 	Group string
 	// DeadLetter is the topic for messages that cannot run. Required.
 	DeadLetter string
 
-	// MoreTopics are read beside the source's first topic, with the same group, DeadLetter and Retry. Names are exact,
-	// not patterns. You can change the list in a rolling deploy. A new topic is read from its start. Default: none.
+	// MoreTopics are read beside the first topic, with the same Group, DeadLetter and Retry. Names are exact, not
+	// patterns. A new topic is read from its start.
 	//
-	// One operation has one set of idempotency keys, whichever topic brings them. [queue.Message].Topic names it.
+	// The topics of one operation share their idempotency keys. If each topic numbers its own orders, give each its own
+	// route, by [queue.Message].Topic. Before you remove a topic, let its retries finish, or they are dead-lettered.
+	//
+	// The default is none.
 	MoreTopics []string
-	// Retry names a topic for messages that must wait longer than 30 s. Set it if a waiting message must not hold up
-	// its key. The price is that the message loses its place in its key's order. Default: messages wait in memory. Only
-	// this group may use the topic.
+	// Retry names a topic for messages that must wait longer than 30 seconds. Such a message no longer holds up its
+	// Kafka key, but it loses its place in the order. Only this group may use the topic.
+	//
+	// Messages with shorter delays move there too, if over a quarter of MaxRecords wait.
+	//
+	// By default messages wait in memory.
 	Retry string
-	// Order says which records of a partition wait for each other. Change it if records of different keys depend on
-	// each other, or if order does not matter at all. Default: [OrderKey].
+	// Order says which records of a partition wait for each other.
+	//
+	// The default is [OrderKey].
 	Order Order
 	// SkipTombstones acks each record that has a key and a null value, without a run. Set it if deletions mean nothing
-	// to your handler. Default: a tombstone is a message whose Body is nil. docs/kafka.md shows how to handle it.
+	// to your handler.
+	//
+	// By default a tombstone is a message whose Body is nil.
 	SkipTombstones bool
 
 	// MaxRecords limits the running and waiting records in memory. Raise it and MaxBytes if handlers are idle while
-	// many records wait for their key or their next attempt. Default 8,192.
+	// many records wait for their key or their retry.
+	//
+	// The default is 8,192.
 	MaxRecords int
-	// MaxBytes limits the total size of the running and waiting records. Default 64 MiB.
-	// One poll may exceed MaxBytes, and each paused partition may add one more record.
+	// MaxBytes limits the total size of the running and waiting records. One poll can exceed it.
+	//
+	// The default is 64 MiB.
 	MaxBytes int64
-	// Retention is how long the topics keep a record, for the window check. Set it only if the broker does not say.
-	// Default: the longest retention that the broker reports for the topics.
+	// Retention is how long the topics keep a record, which decides how long keys must be remembered. Set it only if
+	// the broker does not report it.
+	//
+	// The default is the longest retention that the broker reports for the topics.
 	Retention time.Duration
 
-	// Options configure all of the source's clients: TLS, SASL, timeouts, [kgo.ServerSideBalancer] and so on.
-	// [Source.Check] rejects options that the source must set itself. Default: none.
+	// Options configure all of the source's franz-go clients, for example with TLS and SASL. [Source.Check] rejects the
+	// options that the source must set itself.
+	//
+	// If you don't trust your producers, lower [kgo.MaxDecompressBatchBytes]. A fetch can take several times that much
+	// memory for each partition, on top of MaxBytes.
+	//
+	// The default is none.
 	Options []kgo.Opt
-	// Hooks are installed on the consuming client, for example to collect metrics. The other clients get none.
-	// Default: none.
+	// Hooks are installed on the consuming client only, for example to collect metrics.
+	//
+	// The default is none.
 	Hooks []kgo.Hook
-	// Logger gets the source's warnings and errors. Set it to keep them apart. Default: the consumer's logger.
+	// Logger gets the source's warnings and errors.
+	//
+	// The default is the consumer's logger.
 	Logger *slog.Logger
 }
 

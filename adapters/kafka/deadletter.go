@@ -221,19 +221,15 @@ func (s *Source) OriginalTopic(m *queue.Message) string {
 	return topicOfLocation(r.forwarded.source)
 }
 
-// Redrive sends a dead letter back to topic, into the partition of its key, and then acks it here.
-// The source must consume a dead-letter topic, in a group of its own and with [OrderNone].
+// Redrive sends a dead letter back to topic, and then acks it here. The source must read the dead-letter topic, in a
+// group of its own and with [OrderNone]. Unlike claimonce redrive, it does not look at the operation's state first.
 //
-// Redrive rejects a dead letter that came from another topic, because it could run as another operation.
-// If the topic was renamed, give its former names too.
+// The record gets its original key and headers back, and keeps its age and m.Identity. Redrive rejects a dead letter
+// that came from another topic, because it could run as another operation. If the topic was renamed, pass its former
+// names too.
 //
-// The record gets its original headers back, plus Claimonce-Sent and Claimonce-Source, so it keeps its age.
-// It also carries m.Identity, which names its operation's record in the store, unless you clear that.
-// The dead letter stays in the dead-letter topic.
-// Records that are not redriven come again when the group next consumes.
-// The metadata of the group's commit lists the redriven offsets between them, so that those are skipped.
-// If that list is full, Redrive sends nothing and fails.
-// Check the error of [Source.Close]: it tells you if a dead letter was sent, but is missing from the commit.
+// Kafka cannot delete a dead letter, so only the group's commit remembers that it was sent. Redrive fails without
+// sending if that commit is full. Check the error of [Source.Close], which says whether the commit succeeded.
 func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, formerNames ...string) error {
 	const what = "redrive"
 	r, err := s.deliveryOf(what, m)

@@ -27,12 +27,15 @@ type SenderConfig struct {
 	// Brokers are the bootstrap addresses, such as kafka-1.example.com:9092. Required.
 	Brokers []string
 
-	// MaxBytes limits a message's size before compression. Set it to the smallest max.message.bytes of the topics.
-	// Default 1,000,000, which fits Kafka's default.
+	// MaxBytes limits a message's size before compression. Set it to the smallest max.message.bytes of your topics.
+	//
+	// The default is 1,000,000, which fits Kafka's default.
 	MaxBytes int
 
-	// Options configure the client: TLS, SASL, compression, hooks and so on. [Sender.CheckAtStartup] rejects options
-	// that the sender must set itself. Default: none.
+	// Options configure the franz-go client, for example with TLS, SASL and compression. [Sender.CheckAtStartup]
+	// rejects the options that the sender must set itself.
+	//
+	// The default is none.
 	Options []kgo.Opt
 }
 
@@ -89,43 +92,23 @@ func (c SenderConfig) options() []kgo.Opt {
 		kgo.ProducerBatchMaxBytes(int32(c.MaxBytes))) //nolint:gosec // validate bounds it
 }
 
-// A Sender publishes [outbox.Send] messages to Kafka: those that a handler stores with its outcome, as in a
-// transactional outbox. [dedupe.OutboxMessage].To is the topic.
+// A Sender publishes the messages of [outbox.Send] to Kafka. [dedupe.OutboxMessage].To is the topic.
 //
 //	cfg.Dedupe.Sender = kafka.NewSender(kafka.SenderConfig{Brokers: brokers}) // cfg is a consumer.Config
 //
-// # Headers
+// Delivery is at least once, so the receiver must skip duplicates. Each message has these headers:
 //
-// Each message carries:
-//
-//   - its own key and creation time, under the names that a consumer expects by default;
-//   - Operation-Name, if [dedupe.OutboxMessage].Operation is set;
-//   - Tenant, if the operation has one;
-//   - Operation-Key, the key of the sending operation, so that a reply finds its request;
+//   - Idempotency-Key and Operation-Created-At, which are the same in every copy.
+//   - Operation-Name, if [dedupe.OutboxMessage].Operation is set.
+//   - Tenant, if the operation has one. The receiver reads it with [consumer.TenantAttribute].
+//   - Operation-Key, the key of the sending operation, so that a reply finds its request.
 //   - Idempotent-Replayed: true, if the message may have been sent before.
 //
-// If operations have tenants, the receiver must set [consumer.TenantAttribute]("Tenant").
-// Otherwise it takes equal keys of two tenants for duplicates.
+// [dedupe.OutboxMessage].Group becomes the record's key, and an operation's messages of one group are sent in order.
+// Without a Group, the record's key is made of the tenant, the operation and the idempotency key.
 //
-// # Duplicates
-//
-// Delivery is at least once. After a lost response or a crash, a message is sent again with the same key and body.
-// All copies go to one partition, unless the topic gets more partitions.
-//
-// # Order
-//
-// [dedupe.OutboxMessage].Group becomes the record's key. Without a Group, tenant, operation and key make it up.
-// Within a group, each message waits until the brokers have acknowledged the previous one.
-// A failed message is sent again later, with all that follow it.
-//
-// # Cost
-//
-// A message takes at most one produce request, which it shares with others for the same broker. If a shared request is
-// rejected, the message is sent once more alone. Different topics and groups are sent in parallel.
-//
-// A Sender has its own connections and goroutines, and refreshes metadata every five minutes.
-// It is safe for concurrent use, and consumers may share it, so none of them closes it. Send waits for the brokers, so
-// nothing is lost if the process ends without [Sender.Close].
+// A Sender is safe for concurrent use. Consumers may share it, so none of them closes it. Nothing is lost if the
+// process ends without [Sender.Close].
 type Sender struct {
 	*syncProducer
 
@@ -134,7 +117,7 @@ type Sender struct {
 	closeClient func()
 }
 
-// NewSender returns a sender. It makes no call. A consumer calls [Sender.CheckAtStartup] at its start.
+// NewSender returns a sender. It makes no network call, and a consumer reports wrong settings at its start.
 func NewSender(cfg SenderConfig) *Sender {
 	s := &Sender{cfg: cfg.withDefaults()}
 	err := s.cfg.validate()
@@ -243,9 +226,8 @@ func (s *Sender) wrapError(topic string, err error) error {
 	)
 }
 
-// Validate implements [store.Sender]. It wraps [queue.ErrMisconfigured] if Kafka would reject a message, so the handler
-// learns of it before the operation completes. Validate makes no call. So it cannot detect a missing topic, or one that
-// takes less than [SenderConfig].MaxBytes.
+// Validate implements [store.Sender]. It wraps [queue.ErrMisconfigured] if Kafka would reject a message. It makes no
+// network call, so it cannot detect a missing topic, or one that takes less than [SenderConfig].MaxBytes.
 func (s *Sender) Validate(d store.OutboxBatch) error {
 	_, err := s.buildRecords(d)
 	return safecall.MarkLoggable(err)

@@ -12,9 +12,10 @@ import (
 
 // Config holds the settings of a [Queue]; the zero value is ready for use.
 type Config struct {
-	// VisibilityTimeout is how long a received message is hidden.
-	// Lower it if a test waits for a redelivery on real time.
-	// Default: 30 s.
+	// VisibilityTimeout is how long a received message is hidden. Lower it if a test waits for a redelivery on real
+	// time.
+	//
+	// The default is 30 seconds.
 	VisibilityTimeout time.Duration
 }
 

@@ -47,26 +47,25 @@ var errInvocationTimeout = errors.New("onlambda: the invocation's time is over, 
 const vpcAdvice = "a function in a VPC needs a NAT gateway, or an endpoint for SQS, DynamoDB and each other service " +
 	"that it calls"
 
-// SQS returns a function for lambda.Start that handles the batches of an event source mapping. It makes no call.
-// If a setting is wrong, each invocation fails and says why. It is safe for concurrent invocations.
+// SQS returns a function for lambda.Start that handles the batches of an event source mapping. If a setting is wrong,
+// each invocation fails and says why. The function is safe for concurrent invocations.
 //
-// It handles EventBridge's default event for a schedule as [Reconcile] does, so one function can serve both.
+// Lambda freezes the process between invocations, so pass a flush for each buffer of metrics, traces or audit entries.
+// They run in order at the end of each invocation, and an error fails it.
 //
-// Pass a flush for each buffer of metrics, traces or audit entries, because Lambda freezes the process between
-// invocations. Each is called before an invocation returns, in the given order. Its error fails the invocation.
+//	onlambda.SQS(tel.InstrumentConsumer(cfg), trail.Flush, meters.ForceFlush, traces.ForceFlush)
 //
-//	onlambda.SQS(tel.InstrumentConsumer(config), trail.Flush, meters.ForceFlush, traces.ForceFlush)
+// For the default event of an EventBridge schedule, it does the work of [Reconcile], so one function can serve both.
 func SQS(cfg consumer.Config, flush ...func(context.Context) error) func(context.Context, json.RawMessage) error {
 	return newLambdaHandler(cfg, flush).serve
 }
 
-// Reconcile returns a function for lambda.Start that a schedule invokes, with any input. Run it every few minutes.
-// It finds unfinished operations whose message is gone, and resolves them or flags them for an operator. It also sends
-// unsent outbox messages.
+// Reconcile returns a function for lambda.Start that a schedule should invoke every few minutes, with any input. The
+// arguments are those of [SQS].
 //
-// It stops before the timeout, and the next invocation goes on from there: see [consumer.Consumer.Reconcile].
-// The operations of a dead worker are found only by a scan of the whole table, which begins every
-// Reconciler.ScanInterval. The arguments are those of [SQS].
+// It finds the unfinished operations whose message is gone, and looks them up or marks them as needing attention. It
+// also sends unsent outbox messages. If its time runs out, the next invocation goes on from there. See
+// [consumer.Consumer.Reconcile].
 func Reconcile(cfg consumer.Config, flush ...func(context.Context) error) func(context.Context, json.RawMessage) error {
 	f := newLambdaHandler(cfg, flush)
 	return func(ctx context.Context, event json.RawMessage) error {

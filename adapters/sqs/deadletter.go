@@ -103,7 +103,7 @@ func (d *delivery) traceAttribute() map[string]types.MessageSystemAttributeValue
 }
 
 // checkStillHeld fails if the delivery is known to be over, because the next worker would send a second copy.
-// If that is in doubt, it extends the visibility. A second copy is then possible, but it has the same idempotency key.
+// If it cannot tell, it extends the visibility. A second copy is then possible, but it has the same idempotency key.
 func (s *Source) checkStillHeld(ctx context.Context, m *queue.Message, d *delivery) error {
 	switch {
 	case d.isHidden(time.Now()):
@@ -202,11 +202,11 @@ func (s *Source) DeadLetterURL(ctx context.Context) (string, error) {
 	return f.deadLetterURL, err
 }
 
-// Redrive sends a dead letter to queueURL and then deletes it here. The source must receive from a dead-letter queue.
+// Redrive sends a dead letter to queueURL, and then deletes it here. The source must read the dead-letter queue. Unlike
+// claimonce redrive, it does not look at the operation's state first.
 //
-// The message gets its original attributes back, plus Claimonce-Sent, so that it does not look new. It also
-// carries m.Identity, unless you clear that. If that makes more than ten, some are packed into Claimonce-Dead-Letter.
-// On a FIFO queue the message becomes the last of its group. See also [Config].SourceQueueRetention.
+// The message gets its original attributes back, and keeps its age and m.Identity. On a FIFO queue it becomes the last
+// of its group. See also [Config].SourceQueueRetention.
 func (s *Source) Redrive(ctx context.Context, m *queue.Message, queueURL string) error {
 	const what = "redrive a message of"
 	d, err := s.deliveryOf(what, m)

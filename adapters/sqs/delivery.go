@@ -249,12 +249,11 @@ const (
 	maxConcurrentExtends = 50 * maxBatchEntries
 )
 
-// Adopt takes over messages that somebody else, such as Lambda's poller, has received from the source's queue, with all
-// their attributes.
-// Pass the result to Consumer.HandleBatch. Package onlambda does both for you.
+// Adopt takes over messages that your own code has received from the source's queue, with all their attributes. Pass
+// the result to Consumer.HandleBatch. On Lambda, package onlambda does both for you.
 //
-// Part of a message's visibility timeout may be gone already. So Adopt renews it, unless the message is fresh.
-// It fails if queueARN names another queue, or if the source has no client. [Source.Close] ignores adopted messages.
+// Adopt renews the visibility timeout of each message that is not fresh. It fails if queueARN names another queue, or
+// if the source has no client. [Source.Close] does not requeue adopted messages.
 func (s *Source) Adopt(ctx context.Context, queueARN string, received []types.Message) ([]*queue.Message, error) {
 	if err := s.checkARNMatchesURL(queueARN); err != nil {
 		return nil, err

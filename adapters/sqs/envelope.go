@@ -20,47 +20,43 @@ import (
 // of it must stay out of the fingerprint: by default a hash of a message's Type and Body (or FingerprintBody), stored
 // with its idempotency key. The same key with another fingerprint is dead-lettered as key reuse.
 
-// Envelope says what a message's body is wrapped in. The zero value means no envelope: the body is the request.
+// An Envelope is the JSON that an AWS service puts around a payload. Pass [SNS], [EventBridge] or [S3] to [Queue], and
+// the handler gets the payload. The zero value means no envelope. A dead letter always keeps its envelope.
 //
-// A customer's JSON can look like an envelope, so a body alone never decides whether it is one:
-//
-//   - A message that has its key as an SQS attribute (see consumer.KeyAttribute) is raw, and is never unwrapped.
-//     So a producer that sends raw messages must set that attribute on each of them.
-//   - Any other message must be an envelope, or it is dead-lettered as idempotency_key_missing.
-//   - With any other Key, such as consumer.KeyField or consumer.KeyFunc, raw messages are dead-lettered too.
-//
-// The same rules hold for an event inside an SNS notification, whose attributes then count as well.
+// A queue with an envelope can also get raw messages, but each must have its key in an SQS attribute that
+// consumer.KeyAttribute reads. Such a message is never unwrapped, because a customer's JSON can look like an envelope.
+// Any other raw message is dead-lettered as idempotency_key_missing.
 type Envelope int
 
 // SNS unwraps notifications from an SNS topic. Message becomes the body, and MessageAttributes become the attributes.
 // Timestamp becomes the time of sending if it is earlier.
 //
-// If the key is an attribute, you can switch raw delivery on or off at any time, and a message keeps its key, body and
-// fingerprint. With any other key, raw delivery must be off: see [Envelope].
+// If the key is an attribute, you can switch raw message delivery on or off at any time. With any other key, it must be
+// off. The signature is not verified, so let the queue's policy decide who may send.
 //
-// An ambiguous or partly unreadable notification is rejected. An attribute with different values inside and outside is
-// ambiguous, as in [queue.Message.Attribute]. The signature is not verified: the queue's policy decides who may send.
 // https://docs.aws.amazon.com/sns/latest/dg/sns-message-and-json-formats.html#http-notification-json
 const SNS Envelope = 1
 
-// EventBridge unwraps events from Amazon EventBridge, also inside an SNS notification.
+// EventBridge unwraps events from Amazon EventBridge, also inside an SNS notification. The event's detail becomes the
+// body, and its time becomes the time of sending if it is earlier. The attributes EventBridge-Id, EventBridge-Source,
+// EventBridge-Detail-Type and EventBridge-Account hold the rest.
 //
-// The event's detail becomes the body, and its time becomes the time of sending if it is earlier. Four attributes tell
-// the rest: EventBridge-Id, EventBridge-Source, EventBridge-Detail-Type and EventBridge-Account.
-// A detail that is an object inside a string, as EventBridge Scheduler sends it, becomes that object.
+// Take the key from the detail, with consumer.KeyField, because a producer that retries PutEvents gets a new event id.
+// Use consumer.KeyAttribute("EventBridge-Id") only for events that AWS itself makes, such as scheduled ones. An event
+// that repeats a key with another source or detail type is dead-lettered as key reuse.
 //
-// Take the key from the detail, with consumer.KeyField. A producer that retries PutEvents gets a new id and time, and
-// its event still counts as a duplicate. Under one key, another source or detail type is dead-lettered as key reuse.
-// For events that AWS makes itself, such as scheduled ones, use consumer.KeyAttribute("EventBridge-Id").
 // https://docs.aws.amazon.com/eventbridge/latest/ref/events-structure.html
 const EventBridge Envelope = 2
 
-// S3 reads event notifications from Amazon S3, also inside an SNS notification.
-// Set the consumer's Key to consumer.KeyFunc([S3Key]).
+// S3 reads event notifications from Amazon S3, also inside an SNS notification. For S3 events that come through
+// EventBridge, use [EventBridge].
 //
-// The body keeps its form, {"Records": [...]}, and is one operation with all its records. Only the event's name, bucket
-// and object are compared, so a repeat is a duplicate. S3's test event is acked without a run.
-// For S3 events that come through EventBridge, use [EventBridge].
+//	cfg.Source = sqs.Queue(url, sqs.S3)
+//	cfg.Key = consumer.KeyFunc(sqs.S3Key)
+//
+// The body keeps its form, {"Records": [...]}, and is one operation with all its records. S3's test event is acked
+// without a run.
+//
 // https://docs.aws.amazon.com/AmazonS3/latest/userguide/notification-content-structure.html
 const S3 Envelope = 3
 

@@ -21,8 +21,9 @@ import (
 
 // SenderConfig holds the settings of a [Sender]. Zero means the default.
 type SenderConfig struct {
-	// Client is the SDK's client. Set it to choose credentials or a region in code. The sender keeps a copy.
-	// Default: a client from the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on).
+	// Client is the SDK's client, of which the sender keeps a copy. Set it to choose credentials or a region in code.
+	//
+	// The default is a client from the SDK's usual environment.
 	Client *sqs.Client
 }
 
@@ -64,52 +65,32 @@ func isAlphanumeric(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
 }
 
-// A Sender publishes [outbox.Send] messages to standard and FIFO queues. A handler stores such messages with its
-// outcome, as in a transactional outbox. [dedupe.OutboxMessage].To is the queue's URL.
+// A Sender publishes the messages of [outbox.Send] to standard and FIFO queues. [dedupe.OutboxMessage].To is the
+// queue's URL.
 //
 //	cfg.Dedupe.Sender = sqs.NewSender(sqs.SenderConfig{}) // cfg is a consumer.Config
 //
-// # Attributes
+// Delivery is at least once, so the receiver must skip duplicates. Each message has these attributes:
 //
-// Each message carries:
-//
-//   - its own key and creation time, under the names that a consumer expects by default;
-//   - Operation-Name, if [dedupe.OutboxMessage].Operation is set;
-//   - Tenant, if the operation has one;
-//   - Operation-Key, the key of the sending operation, so that a reply finds its request;
+//   - Idempotency-Key and Operation-Created-At, which are the same in every copy.
+//   - Operation-Name, if [dedupe.OutboxMessage].Operation is set.
+//   - Tenant, if the operation has one. The receiver reads it with [consumer.TenantAttribute].
+//   - Operation-Key, the key of the sending operation, so that a reply finds its request.
 //   - Idempotent-Replayed: true, if the message may have been sent before.
 //
-// If operations have tenants, the receiver must set [consumer.TenantAttribute]("Tenant").
-// Otherwise it takes equal keys of two tenants for duplicates.
+// That leaves room for five attributes of your own, or four beside Operation-Name. Empty ones are left out.
 //
-// That leaves room for five attributes of your own, or four beside Operation-Name.
-// An empty one is left out, because SQS would reject it.
+// On a FIFO queue, [dedupe.OutboxMessage].Group becomes the MessageGroupId, and an operation's messages of one group
+// are sent in order. Without a Group, each idempotency key gets its own.
 //
-// # Duplicates
-//
-// Delivery is at least once. After a lost response or a crash, a message is sent again with the same key, body and ID.
-// A FIFO queue drops such a repeat within five minutes, because the ID is its deduplication id.
-//
-// # Order
-//
-// Messages go to a standard queue in batches. Within a FIFO group, each message waits until SQS has accepted the
-// previous one. A failed message is sent again later, with all that follow it.
-// Without a [dedupe.OutboxMessage].Group, only messages with the same tenant, operation and key share a group.
-// A Group that SQS would reject, such as one with a space, is sent as its SHA-256.
-//
-// # Cost
-//
-// Up to ten messages for one queue take one SendMessageBatch, which SQS bills per 64 KiB. A FIFO queue takes as many
-// calls as its largest group has messages. After a transient error, a message is sent up to five times.
-//
-// A Sender starts no goroutine and needs no closing. It is safe for concurrent use.
+// A Sender is safe for concurrent use and needs no closing.
 type Sender struct {
 	log         *slog.Logger
 	connectOnce *awsclient.LazyConnector
 	client      *sqs.Client // nil until connected
 }
 
-// NewSender returns a sender. It makes no call. A consumer calls [Sender.CheckAtStartup] at its start.
+// NewSender returns a sender. It makes no network call, and a consumer reports wrong settings at its start.
 func NewSender(cfg SenderConfig) *Sender {
 	s := &Sender{log: inheritedlog.New()}
 	if cfg.Client == nil {

@@ -8,60 +8,40 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// EveryCrash runs test without a crash. Then it runs it again for each point at which that run could have crashed:
-//   - before and after each write to the store,
-//   - before and after the commit of a transaction, which needs [Worker].UseConfiguredStore,
-//   - right after the request of each step (a dedupe.Step or a consumer.Call: one call to a provider),
-//   - inside a step, whenever it gets an HTTP response or checks its context.
+// EveryCrash runs test once without a crash, and then once for each point at which the worker could have crashed. In
+// each of these subtests, [Worker.Run] meets that one fault, and goes on as the next worker would.
 //
-// One more run for each step has an outage: the step returns dedupe.Unavailable once, without a request.
-// One more run for each commit loses the database's response.
-// Each run is a subtest that is named after its point. In it, [Worker.Run] meets that one fault, and goes on as the
-// next worker would.
+//	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+//		bank := &fakeBank{}
+//		w.Run(config(bank), consumertest.Message("refund-17", refund))
+//		if bank.Refunds != 1 {
+//			t.Errorf("got %d refunds, want 1", bank.Refunds)
+//		}
+//	})
 //
-// Make your fake providers inside test, and count their effects at its end. They must act the same way in every run.
-// test must not call t.Parallel. Some runs of a correct handler end differently:
-//   - Expect [Unknown] under dedupe.AtMostOnce, or if a step is declined. A decline after a crash does not prove that
-//     the interrupted request had no effect.
-//   - If your handler falls back from a step that fails, or does without it, expect that in the step's outage.
+// It crashes before and after each write to the store, and during and after each step. Further runs make each step
+// unavailable once, and lose the response to each commit.
 //
-// # Mistakes that it finds
+// Make your fake providers inside test, and count their side effects at its end. They must act the same way in every
+// run, and test must not call t.Parallel. A correct handler can end as [Unknown]: under dedupe.AtMostOnce, or if a step
+// is declined after a crash.
 //
-// With such counts, a run fails for:
-//   - an effect before, between or after the steps, or in a handler without steps;
-//   - a second effect in a step or in a consumer.Call, such as a write after the request;
-//   - a write that bypasses the handler's transaction;
-//   - a step that does not send its key, or whose name changes;
-//   - a value that a step passes on in a variable, and not as its id;
-//   - an early return that skips a step after a crash;
-//   - a step's error that is dropped, or taken for a decline;
-//   - a lookup function that always finds, never finds, or asks the wrong provider.
+// # What it finds
 //
-// It also calls each lookup function with a key that was never sent, and fails the test if that key is found.
-// A step that is unsafe to repeat fails the test if it makes its HTTP request with the handler's context, and not with
-// its own. That needs a real request, such as one to an httptest server.
+// With such counts, it finds a side effect outside a step or a transaction, a step that does not send its downstream
+// key, a step's error that is dropped, and a lookup function that always or never finds. Three kinds of mistakes need
+// your help:
 //
-// # Mistakes that it finds only with your help
+//   - Two side effects in one step. Use an httptest server, or let each fake return ctx.Err() before it acts.
+//   - An error that is wrapped wrongly, such as a timeout in dedupe.NotCommitted. Let your fake fail after it has paid.
+//   - A wrong key or tenant. Send a duplicate, an equal order, and another customer's order with the same key.
 //
-//   - A second effect in a step, if your fakes ignore their context. Nothing can stop a step between two such calls.
-//     Use an httptest server, or let each fake return ctx.Err() before it acts.
-//   - A misclassified error: a timeout marked NotCommitted, a retry inside a step, Unavailable for a bad request,
-//     or a lookup function that takes an error for "not found". Let your fake fail.
-//   - A loop over a list that is not in the message, above all if its iterations are named by position. Let your fake's
-//     list change its order between two reads.
-//   - A wrong choice of key or tenant. Send a duplicate, an equal order, and another customer's order with that key.
+// # What it cannot find
 //
-// # Mistakes that it cannot see
-//
-//   - An effect after the last step under dedupe.AtMostOnce. It repeats only when an operator allows a retry.
-//   - A wrong maxLatency in reconcile.Lookup or keyTTL in dedupe.SameKey, or any other way in which the provider
-//     differs from your fake.
+//   - Any way in which the provider differs from your fake, such as a wrong keyTTL or maxLatency.
 //   - A fault that needs two crashes, two workers, a deploy or a lost record.
-//   - A reliance on deferred calls, or on variables outside the handler. The crash is a [runtime.Goexit], so both
-//     outlast it.
-//   - A request with an unrelated context, such as context.Background. It does harm only when your client repeats it.
-//   - A payment that itself uses provider.ReadOnly. Nothing then stops your client from repeating that request.
-//   - An outbox message that your broker would reject.
+//   - A payment that uses provider.ReadOnly or an unrelated context, so that your HTTP client may repeat it.
+//   - A reliance on deferred calls or on memory. The crash is a [runtime.Goexit], so both outlast it.
 func EveryCrash(t *testing.T, test func(t *testing.T, w *Worker)) {
 	t.Helper()
 	baseline := &faultInjector{}

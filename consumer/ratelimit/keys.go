@@ -18,12 +18,13 @@ type Config struct {
 	// PerSecond is the steady rate of new keys for each tenant in this process. Set it above the rate of your busiest
 	// honest tenant, divided by the number of processes. Required.
 	PerSecond float64
-	// Burst is how many keys an idle tenant may create at once. Raise it if tenants send their work in batches.
-	// Default PerSecond, at least 1.
+	// Burst is how many new keys an idle tenant may send at once. Raise it if tenants send their work in batches.
+	//
+	// The default is PerSecond, and at least 1.
 	Burst int
-	// ForTenant returns a tenant's own limit, or zero for the limit above.
-	// Set it if some tenants may send more than others.
-	// Default: none. It must not block.
+	// ForTenant returns a tenant's own limit, or zero for the limit above. It must not block.
+	//
+	// The default is none.
 	ForTenant func(tenant string) (perSecond float64, burst int)
 }
 

@@ -11,10 +11,10 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Metadata says why a message is a dead letter.
-// A field is empty if the message does not say: for example, a dead letter that SQS itself has moved has no reason.
+// Metadata says why a message is a dead letter. A field is empty if the message does not say. For example, a dead
+// letter that SQS itself has moved has no reason.
 //
-// A producer can forge all of it. Use it to tell operators, and never to decide whether an effect has happened.
+// A producer can forge all of it. Show it to operators, but never use it to decide whether a side effect has happened.
 type Metadata struct {
 	Reason   string // such as [Exhausted]
 	Detail   string // a sentence for operators; it may quote the payload
@@ -28,9 +28,9 @@ type Metadata struct {
 	Key       string
 }
 
-// Read returns what a dead letter says about itself, on any broker. Prefer it to [queue.Message.Attribute], which finds
-// nothing if SQS's limit of ten attributes has forced ours into one JSON value, [AttributePacked], or if the source
-// hides our attributes, as Kafka's does. With a client of your own, fill in only m.Attributes.
+// Read returns what a dead letter says about itself, on any broker. Use it in place of [queue.Message.Attribute], which
+// misses the attributes that are packed on SQS or hidden on Kafka. If you receive with your own client, fill in only
+// m.Attributes.
 //
 // If an attribute is unreadable, Read returns an error together with all that it could read.
 func Read(m *queue.Message) (Metadata, error) {

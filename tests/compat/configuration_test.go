@@ -22,12 +22,17 @@ const configurationPage = "../../docs/configuration.md"
 // notConfiguration lists the structs that have defaults, but configure no part of an application.
 var notConfiguration = []string{
 	"admin.BatchOptions", "admin.KeyList", "admin.Statement", "store.OutboxMessage", // arguments of one call
-	"consumertest.Worker", "localtest.Stack", "adaptertest.Harness", "storetest.Harness", "awstest.Fault", // test kits
+	"adaptertest.Harness", "storetest.Harness", "awstest.Fault", // test kits
 }
 
 var (
-	// defaultSentence matches "Default 16.", "Default: none.", "Required." and "Required without Routes.".
-	defaultSentence = regexp.MustCompile(`(?:Default:? (.+?)|(Required.*?))\.(?: |$)`)
+	// defaultSentences find a setting's default in its comment. The first one that matches wins.
+	defaultSentences = []*regexp.Regexp{
+		regexp.MustCompile(`(?:The default is|Default:?) (.+?)\.(?: |$)`), // The default is 16.
+		regexp.MustCompile(`(Required.*?)\.(?: |$)`),                      // Required without Routes.
+		regexp.MustCompile(`It is (required.*?)\.(?: |$)`),
+		regexp.MustCompile(`By default,? (.+?)\.(?: |$)`), // By default there are no tenants.
+	}
 	generatedTable  = regexp.MustCompile(`(?s)<!-- settings: (\S+) -->\n.*?<!-- end -->`)
 )
 
@@ -36,7 +41,7 @@ type setting struct {
 	name, goType string
 	defaultValue string // empty if the comment states none
 	purpose      string // the comment's first paragraph, without the default
-	hasMore      bool   // The comment has further paragraphs.
+	hasMore      bool   // The comment says more than the purpose and the default.
 }
 
 // It is not parallel, because with -rewrite it writes the page that other tests read.
@@ -48,7 +53,7 @@ func TestConfigurationPageListsEverySetting(t *testing.T) {
 		}
 		for _, s := range settings {
 			if s.defaultValue == "" || s.purpose == "" {
-				t.Errorf(`%s.%s: its comment must begin with a purpose, and "Default: …" or "Required."`, name, s.name)
+				t.Errorf(`%s.%s: its comment needs a purpose, and "The default is …" or "Required."`, name, s.name)
 			}
 		}
 	}
@@ -99,18 +104,46 @@ func settingsOf(spec *ast.TypeSpec) (settings []setting) {
 		return nil
 	}
 	for _, field := range declared.Fields.List {
-		first, _, hasMore := strings.Cut(field.Doc.Text(), "\n\n")
-		s := setting{goType: text(field.Type), purpose: strings.Join(strings.Fields(first), " "), hasMore: hasMore}
-		if m := defaultSentence.FindStringSubmatch(s.purpose); m != nil {
-			s.defaultValue = m[1] + m[2]
-			s.purpose = strings.TrimSpace(strings.Replace(s.purpose, m[0], "", 1))
-		}
+		s := parseSetting(field.Doc.Text())
+		s.goType = text(field.Type)
 		for _, name := range field.Names {
 			s.name = name.Name
 			settings = append(settings, s)
 		}
 	}
 	return settings
+}
+
+// parseSetting takes the purpose from a comment's first paragraph, and the default from any paragraph of prose.
+func parseSetting(comment string) (s setting) {
+	var paragraphs []string
+	for paragraph := range strings.SplitSeq(comment, "\n\n") {
+		if isExampleOrList := strings.HasPrefix(paragraph, "\t") || strings.HasPrefix(paragraph, " "); isExampleOrList {
+			s.hasMore = true
+		} else {
+			paragraphs = append(paragraphs, strings.Join(strings.Fields(paragraph), " "))
+		}
+	}
+	s.defaultValue = cutDefault(paragraphs)
+	s.purpose = paragraphs[0]
+	if introduction, ok := strings.CutSuffix(s.purpose, ":"); ok { // The table leaves out the example that follows.
+		s.purpose = introduction + "."
+	}
+	s.hasMore = s.hasMore || strings.Join(paragraphs[1:], "") != ""
+	return s
+}
+
+// cutDefault removes the sentence that states the default from its paragraph, and returns the default.
+func cutDefault(paragraphs []string) string {
+	for _, sentence := range defaultSentences {
+		for i, paragraph := range paragraphs {
+			if m := sentence.FindStringSubmatch(paragraph); m != nil {
+				paragraphs[i] = strings.TrimSpace(strings.Replace(paragraph, m[0], "", 1))
+				return m[1]
+			}
+		}
+	}
+	return ""
 }
 
 func renderTable(name string, settings []setting) string {

@@ -116,18 +116,28 @@ func fieldAt(v reflect.Value, path string) reflect.Value {
 }
 
 var (
-	quantity = regexp.MustCompile(`\b(\d+)(?: (ms|s|min|h|days|KiB|MiB))?\b`)
-	units    = map[string]int64{
-		"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "ms": int64(time.Millisecond), "s": int64(time.Second),
-		"min": int64(time.Minute), "h": int64(time.Hour), "days": int64(24 * time.Hour),
+	quantity = regexp.MustCompile(
+		`\b(\d+)(?: (?:(ms|s|min|h|KiB|MiB)|(millisecond|second|minute|hour|day)s?))?\b`)
+	units = map[string]int64{
+		"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "day": int64(24 * time.Hour),
+		"ms": int64(time.Millisecond), "millisecond": int64(time.Millisecond),
+		"s": int64(time.Second), "second": int64(time.Second),
+		"min": int64(time.Minute), "minute": int64(time.Minute),
+		"h": int64(time.Hour), "hour": int64(time.Hour),
 	}
+	numberWords = []string{"one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten"}
 )
 
-// parseQuantities returns the numbers in a text, with durations in nanoseconds and sizes in bytes.
+// parseQuantities returns the numbers in a text, with durations in nanoseconds and sizes in bytes. Only the first word
+// may be a number in letters, as in "one hour". Later ones explain, as in "50, which takes about five hours".
 func parseQuantities(text string) (values []int64) {
-	for _, m := range quantity.FindAllStringSubmatch(strings.ReplaceAll(text, ",", ""), -1) {
+	first, rest, _ := strings.Cut(strings.ReplaceAll(text, ",", ""), " ")
+	if i := slices.Index(numberWords, first); i >= 0 {
+		first = strconv.Itoa(i + 1)
+	}
+	for _, m := range quantity.FindAllStringSubmatch(first+" "+rest, -1) {
 		number, _ := strconv.ParseInt(m[1], 10, 64)
-		values = append(values, number*units[m[2]])
+		values = append(values, number*units[m[2]+m[3]])
 	}
 	return values
 }

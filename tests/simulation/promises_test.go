@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// These are the numbers of the promises in docs/guarantees.md. They are not taken from the code.
+// These are the numbers of the promises in the comment of package sched. They are not taken from the code.
 const (
 	maxParkedMessages, maxParkedBytes = 2000, 32 << 20
 

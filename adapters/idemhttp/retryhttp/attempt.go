@@ -102,8 +102,8 @@ type attemptVerdict struct {
 	outcomeUnknown bool // the operation may have taken effect, and no response has told
 }
 
-// decideRetry applies the table in docs/http.md. doubt says that an earlier attempt left the outcome unknown.
-func (a attemptResult) decideRetry(doubt bool) attemptVerdict {
+// decideRetry judges an attempt by its response. wasUnknown says that an earlier attempt left the outcome unknown.
+func (a attemptResult) decideRetry(wasUnknown bool) attemptVerdict {
 	if a.err != nil {
 		_, untrusted := errors.AsType[*tls.CertificateVerificationError](a.err)
 		return attemptVerdict{retry: !untrusted, outcomeUnknown: true}
@@ -112,7 +112,7 @@ func (a attemptResult) decideRetry(doubt bool) attemptVerdict {
 	switch m := httpoutcome.Classify(status, a.resp.Header, a.bodyPrefix); {
 	case m.Outcome == httpoutcome.Unknown:
 		return attemptVerdict{retry: m.Retryable, outcomeUnknown: true}
-	case !doubt && !a.resent, m.Replayed, status < http.StatusMultipleChoices:
+	case !wasUnknown && !a.resent, m.Replayed, status < http.StatusMultipleChoices:
 		return attemptVerdict{retry: m.Retryable}
 	default:
 		// An earlier copy of the request may have taken effect, and this response does not rule that out. A gateway may

@@ -17,7 +17,7 @@ func TestDocumentedTransportDefaultsAreApplied(t *testing.T) {
 	}
 	_, table, _ := strings.Cut(string(page), "<!-- settings: retryhttp.Transport -->")
 	table, _, _ = strings.Cut(table, "<!-- end -->")
-	table = strings.NewReplacer(" ", "", "*", "", "`", "").Replace(table)
+	table = strings.NewReplacer(" ", "", "*", "", "`", "", "milliseconds", "ms", "seconds", "s").Replace(table)
 
 	applied, err := new(Transport).withDefaults()
 	if err != nil {

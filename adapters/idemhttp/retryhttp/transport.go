@@ -14,30 +14,38 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
 )
 
-// A Transport retries requests that have an Idempotency-Key or X-Idempotency-Key header.
-// The zero value is ready for use, and safe for concurrent use.
+// A Transport retries requests that have an Idempotency-Key or X-Idempotency-Key header. The zero value is ready for
+// use, and safe for concurrent use.
 //
-// Invariants:
-//   - Every attempt has the same key, headers and body.
-//   - Once an attempt may have taken effect, only a success or a replayed response resolves it. After anything else,
-//     the call ends with an [UnknownError].
+// Every attempt has the same headers and body, which is held in memory. Once an attempt may have been executed, only a
+// success or a replayed response tells the outcome. Without one, the call ends with an [UnknownError].
 type Transport struct {
-	// Base sends each attempt. Put credentials, tracing and logging here, so that each attempt gets its own.
-	// Add credentials only for your API's host: a request without a key follows any redirect.
-	// Default [http.DefaultTransport].
+	// Base sends each attempt. Put credentials, tracing and logging here. Add credentials only for your API's host,
+	// because a request without a key follows any redirect.
+	//
+	// The default is [http.DefaultTransport].
 	Base http.RoundTripper
-	// MaxAttempts limits the calls of Base for one request. Raise it to ride out longer outages. Default 6.
+	// MaxAttempts is how many times a request may be sent.
+	//
+	// The default is 6.
 	MaxAttempts int
-	// AttemptTimeout ends an attempt that gets no response, so that a retry can follow. Set it above your server's
-	// slowest response. Default 30 s. It covers the first MiB of the response.
+	// AttemptTimeout is how long one attempt may take, up to the first MiB of its response. Set it above your server's
+	// slowest response.
+	//
+	// The default is 30 seconds.
 	AttemptTimeout time.Duration
-	// Backoff is the longest pause after the first attempt. Raise it to spare a struggling server. Default 500 ms.
-	// It doubles up to MaxBackoff, and each pause is a random part of it.
+	// Backoff is the longest pause after the first attempt. It doubles with each further attempt, and each pause is a
+	// random part of it.
+	//
+	// The default is 500 milliseconds.
 	Backoff time.Duration
-	// MaxBackoff is the limit at which Backoff stops doubling. Default 10 s.
+	// MaxBackoff is the limit at which Backoff stops doubling.
+	//
+	// The default is 10 seconds.
 	MaxBackoff time.Duration
-	// MaxRetryAfter keeps a server from holding the call up: a longer Retry-After ends the call at once.
-	// Raise it for background work. Default 30 s.
+	// MaxRetryAfter is the longest Retry-After that the Transport waits for. A longer one ends the call at once.
+	//
+	// The default is 30 seconds.
 	MaxRetryAfter time.Duration
 }
 
@@ -139,10 +147,11 @@ func (t *Transport) waitBeforeRetry(ctx context.Context, retryAfter, jitter time
 	return backoff.Sleep(ctx, retryAfter+jitter)
 }
 
-// ErrUnknown means that the request may or may not have taken effect. Every [UnknownError] wraps it.
+// ErrUnknown means that the server may or may not have executed the request. Send it again only with the same key.
+// Every [UnknownError] wraps it.
 var ErrUnknown = errors.New("retryhttp: the outcome is unknown")
 
-// An UnknownError tells how the last attempt ended.
+// An UnknownError says that a request's outcome is unknown, and how its last attempt ended.
 type UnknownError struct {
 	// Response is nil if the last attempt got none. Its Body holds at most 1 MiB and needs no closing.
 	Response *http.Response

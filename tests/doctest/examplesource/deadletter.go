@@ -26,7 +26,7 @@ func (s *Source) deadLetter(ctx context.Context, d *delivery, how queue.Settleme
 	return s.move(ctx, d, s.cfg.DeadLetters, headers)
 }
 
-// move copies a message to another queue, and then deletes it.
+// move copies a message to another queue, and then deletes it. In the other order, a crash would lose it.
 func (s *Source) move(ctx context.Context, d *delivery, to string, headers map[string]string) error {
 	// If another worker has the message by now, that worker makes the copy.
 	if err := s.cfg.Client.Touch(ctx, s.cfg.Queue, d.Receipt, s.cfg.Visibility); err != nil {
@@ -41,7 +41,8 @@ func (s *Source) move(ctx context.Context, d *delivery, to string, headers map[s
 	return nil
 }
 
-// headersOfCopy returns the producer's headers, the identity, and the time of the first sending.
+// headersOfCopy returns the producer's headers, the identity, and the time of the first sending. Without that time, a
+// redriven copy would look new, and would pay again if its record has expired.
 func (d *delivery) headersOfCopy(identity string) map[string]string {
 	headers := map[string]string{}
 	maps.Copy(headers, d.Headers)

@@ -27,7 +27,8 @@ func (Sender) Validate(d store.OutboxBatch) error {
 	return nil
 }
 
-// Send implements [store.Sender].
+// Send implements [store.Sender]. After an error or a crash it gets the messages again, so each carries its key, tenant
+// and creation time, by which the receiver recognizes a duplicate.
 func (s Sender) Send(ctx context.Context, d store.OutboxBatch) error {
 	for _, o := range d.Messages {
 		headers := map[string]string{}

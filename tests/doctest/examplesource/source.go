@@ -1,5 +1,5 @@
-// Package examplesource is the adapter that docs/writing-a-source.md builds, for a broker that does not exist.
-// It imports only what an adapter outside this repository can import.
+// Package examplesource is a whole adapter for Pigeon, a broker that does not exist. Copy it to write your own, and
+// read the comment of package queue first. It imports only what an adapter outside this repository can import.
 package examplesource
 
 import (
