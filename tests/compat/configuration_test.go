@@ -33,7 +33,7 @@ var (
 		regexp.MustCompile(`It is (required.*?)\.(?: |$)`),
 		regexp.MustCompile(`By default,? (.+?)\.(?: |$)`), // By default there are no tenants.
 	}
-	generatedTable  = regexp.MustCompile(`(?s)<!-- settings: (\S+) -->\n.*?<!-- end -->`)
+	generatedTable = regexp.MustCompile(`(?s)<!-- settings: (\S+) -->\n.*?<!-- end -->`)
 )
 
 // A setting is an exported field of a config struct.
