@@ -21,8 +21,10 @@ const configurationPage = "../../docs/configuration.md"
 
 // notConfiguration lists the structs that have defaults, but configure no part of an application.
 var notConfiguration = []string{
-	"admin.BatchOptions", "admin.KeyList", "admin.Statement", "store.OutboxMessage", // arguments of one call
-	"adaptertest.Harness", "storetest.Harness", "awstest.Fault", // test kits
+	// arguments of one call
+	"admin.BatchOptions", "admin.ExhaustedFilter", "admin.KeyList", "admin.Statement", "store.OutboxMessage",
+	// test kits
+	"adaptertest.Harness", "storetest.Harness", "awstest.Fault",
 }
 
 var (
