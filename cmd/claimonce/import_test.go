@@ -238,7 +238,6 @@ func TestAnImportedKeyIsADuplicateUnderEachSettingOfTheClaim(t *testing.T) {
 	})
 }
 
-// docs/keys.md says that the command line needs no flags for such keys.
 func TestKeysFromABodyAreImportedWithoutFlags(t *testing.T) {
 	onEachBroker(t, func(s *shop, flags string, send func(string)) {
 		s.change = fromTheBody

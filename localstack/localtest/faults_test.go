@@ -97,7 +97,7 @@ func TestKilledWorkerPaysOnce(t *testing.T) {
 	t.Cleanup(bank.Close)
 
 	stack := localtest.New(t)
-	stack.Send(consumertest.Message("order-17", `{"cents": 4200}`))
+	stack.Send(consumertest.Message("refund-17", `{"cents": 4200}`))
 	kill := startWorker(t, stack, binary, "BANK_URL="+bank.URL)
 	select {
 	case <-paid:

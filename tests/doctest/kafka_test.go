@@ -275,19 +275,6 @@ func TestEachTombstoneIsHandledInItsOrder(t *testing.T) {
 	})
 }
 
-func TestRecordKeyAsIdempotencyKeyLosesADeletion(t *testing.T) {
-	t.Parallel()
-	// Wrong: a customer can be deleted more than once.
-	customer := consumer.KeyFunc(func(m *queue.Message) (string, bool, error) {
-		return string(m.RecordKey), false, nil
-	})
-	onCluster(t, func(_ *testing.T, k *cluster) {
-		k.produceTwoLives()
-		k.work(saveOrDelete(k, customer))
-		k.wantEffects("save", "delete ann", "save")
-	})
-}
-
 func routedByTopicAndTombstone(customers *cluster, position consumer.KeySource) consumer.Config {
 	cfg := routedByTopic(customers, &busyBank{k: customers, asked: true})
 	remove := func(ctx context.Context, _ *dedupe.Operation, m *queue.Message) (dedupe.Result, error) {

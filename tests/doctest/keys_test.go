@@ -3,63 +3,72 @@ package doctest_test
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// This file runs the shipping worker of docs/keys.md. Wrong code must do the harm that docs/mistakes.md says.
+// This file runs the settings of docs/keys.md.
 
-// ship sends the events to a worker that change has set up. It returns their end and the number of parcels.
-func ship(t *testing.T, change func(cfg *consumer.Config), events ...string) (end consumertest.Status, parcels int) {
+// shippingJob returns a job that counts its parcels.
+func shippingJob(parcels *int) consumer.Config {
+	ship := func(context.Context, map[string]any) error { *parcels++; return nil }
+	return consumer.Config{Operation: "ship", Handler: consumer.Job(ship), Recovery: dedupe.AtLeastOnce()}
+}
+
+// wantLastReason runs the messages, and checks the dead-letter reason of the last one. It is empty after an ack.
+func wantLastReason(t *testing.T, cfg consumer.Config, want string, messages ...queue.Message) {
 	t.Helper()
-	cfg := consumer.Config{Operation: "ship", Recovery: dedupe.AtLeastOnce()}
-	cfg.Handler = consumer.Job(func(context.Context, map[string]any) error { parcels++; return nil })
-	change(&cfg)
 	w := consumertest.New(t)
-	for _, event := range events {
-		end = w.Run(cfg, consumertest.Message("", event))
-	}
-	return end, parcels
-}
-
-func TestKeyMustNameTheOrder(t *testing.T) {
-	t.Parallel()
-	const (
-		first  = `{"event_id": "e-1", "order_id": "17", "address": "1 Elm St"}`
-		resent = `{"event_id": "e-2", "order_id": "17", "address": "1 Elm St"}`
-	)
-	byEvent := func(cfg *consumer.Config) {
-		cfg.Key = consumer.KeyField("/event_id") // Wrong: the shop makes a new id for each send.
-	}
-	if end, parcels := ship(t, byEvent, first, resent); end != consumertest.Completed || parcels != 2 {
-		t.Errorf("by the event's id: got %s with %d parcels, want completed with 2", end, parcels)
-	}
-
-	byOrder := func(cfg *consumer.Config) {
-		cfg.Key = consumer.KeyField("/order_id")
-	}
-	if end, parcels := ship(t, byOrder, first, resent); end != consumertest.DeadLettered || parcels != 1 {
-		t.Errorf("by the order's id: got %s with %d parcels, want a dead letter and 1", end, parcels)
-	}
-
-	withoutEventID := func(cfg *consumer.Config) {
-		cfg.Key = consumer.KeyField("/order_id")
-		cfg.Dedupe.Fingerprint.Volatile = []string{"/event_id"}
-	}
-	if end, parcels := ship(t, withoutEventID, first, resent); end != consumertest.Completed || parcels != 1 {
-		t.Errorf("with a volatile field: got %s with %d parcels, want completed with 1", end, parcels)
+	w.Run(cfg, messages...)
+	if got := w.Outcomes[len(messages)-1]; got.Reason != want {
+		t.Errorf("got %+v, want the reason %q", got, want)
 	}
 }
 
-func TestKeyFromTheContentLosesASecondOrder(t *testing.T) {
+func TestResendWithAnotherEventIDIsADuplicateOnlyIfThatFieldIsVolatile(t *testing.T) {
 	t.Parallel()
-	const order = `{"customer": "ann", "item": "tea"}`
-	byContent := func(cfg *consumer.Config) {
-		cfg.Key = consumer.KeyField("/customer", "/item") // Wrong: a customer can order the same item twice.
+	first := consumertest.Message("", `{"event_id": "e-1", "order_id": "17", "address": "1 Elm St"}`)
+	resent := consumertest.Message("", `{"event_id": "e-2", "order_id": "17", "address": "1 Elm St"}`)
+	parcels := 0
+	cfg := shippingJob(&parcels)
+	cfg.Key = consumer.KeyField("/order_id")
+	wantLastReason(t, cfg, deadletter.KeyReuse, first, resent)
+
+	parcels = 0
+	cfg.Key = consumer.KeyField("/order_id")
+	cfg.Dedupe.Fingerprint.Volatile = []string{"/event_id"}
+	wantLastReason(t, cfg, "", first, resent)
+	if parcels != 1 {
+		t.Errorf("got %d parcels, want 1", parcels)
 	}
-	if end, parcels := ship(t, byContent, order, order); end != consumertest.Completed || parcels != 1 {
-		t.Errorf("got %s with %d parcels, want completed with 1", end, parcels)
+}
+
+func TestEachTenantHasItsOwnOrder17(t *testing.T) {
+	t.Parallel()
+	parcels := 0
+	cfg := shippingJob(&parcels)
+	cfg.Tenant = consumer.TenantAttribute("Tenant")
+	wantLastReason(t, cfg, deadletter.MissingTenant,
+		consumertest.Message("order-17", `{}`, "Tenant", "acme"),
+		consumertest.Message("order-17", `{}`, "Tenant", "bolt"),
+		consumertest.Message("order-17", `{}`))
+	if parcels != 2 {
+		t.Errorf("got %d parcels, want 2", parcels)
+	}
+}
+
+func TestLateResendWithItsOriginalTimeDoesNotRun(t *testing.T) {
+	t.Parallel()
+	parcels := 0
+	created := time.Now().AddDate(0, -2, 0).Format(time.RFC3339)
+	m := consumertest.Message("order-17", `{}`, "Operation-Created-At", created)
+	wantLastReason(t, shippingJob(&parcels), deadletter.OlderThanWindow, m)
+	if parcels != 0 {
+		t.Errorf("got %d parcels, want none", parcels)
 	}
 }

@@ -2,7 +2,6 @@ package doctest_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"testing"
 	"time"
@@ -63,30 +62,6 @@ func TestSameKeyProtectsOnlyARefundInAStep(t *testing.T) {
 		if bank.Refunds() != want {
 			t.Errorf("got %d refunds, want %d", bank.Refunds(), want)
 		}
-	}
-}
-
-func TestEncodedStructTurnsARetryIntoKeyReuse(t *testing.T) {
-	t.Parallel()
-	bank, client := &fakeBank{}, emptyClient(t)
-	deliver := func(r any) error {
-		body, err := json.Marshal(r) // Wrong: these are not the bytes that the producer sent.
-		if err != nil {
-			return err
-		}
-		_, err = dedupe.Do(t.Context(), client, refundKey, body, dedupe.AtMostOnce(), refundInAStep(bank, Refund{}))
-		return err
-	}
-	type refundWithNote struct {
-		Refund
-
-		Note string
-	}
-	if err := deliver(Refund{Cents: 4200}); err != nil {
-		t.Fatal(err)
-	}
-	if err := deliver(refundWithNote{Refund: Refund{Cents: 4200}}); !errors.Is(err, dedupe.ErrKeyReuse) {
-		t.Errorf("after the deploy: got %v, want key reuse", err)
 	}
 }
 

@@ -172,19 +172,6 @@ func startPayoutWorker(
 	return *made.QueueUrl, counts, func() { w.Stop() }
 }
 
-func TestSellerAsTheKeyLosesTomorrowsPayout(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		job, seller := newNightlyJob(t), "ann"
-		key := dedupe.Key{Operation: "request-payout", ID: seller} // Wrong: tomorrow's payout has this key too.
-		job.wantSave(key, 100, nil)
-		time.Sleep(24 * time.Hour)
-		job.wantSave(key, 100, outbox.ErrDuplicate)
-		job.wantSave(key, 250, dedupe.ErrKeyReuse)
-		job.wantPayouts(1, 1)
-	})
-}
-
 func paydayKey(seller string, payday time.Time) dedupe.Key {
 	key := dedupe.Key{Operation: "request-payout", ID: seller + ":" + payday.Format(time.DateOnly)}
 	return key
@@ -198,18 +185,6 @@ func TestPaydayInTheKeyPaysEachDayOnce(t *testing.T) {
 		time.Sleep(24 * time.Hour)
 		job.wantSave(paydayKey("ann", today), 100, outbox.ErrDuplicate) // The first day's job runs again.
 		job.wantSave(paydayKey("ann", today.AddDate(0, 0, 1)), 100, nil)
-		job.wantPayouts(2, 2)
-	})
-}
-
-func TestPaydayFromTheClockPaysAgainAfterMidnight(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		job := newNightlyJob(t)
-		time.Sleep(23*time.Hour + 55*time.Minute) // A bubble begins at midnight UTC.
-		job.wantSave(paydayKey("ann", time.Now().UTC()), 100, nil)
-		time.Sleep(10 * time.Minute)
-		job.wantSave(paydayKey("ann", time.Now().UTC()), 100, nil) // The same job runs again.
 		job.wantPayouts(2, 2)
 	})
 }

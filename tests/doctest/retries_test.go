@@ -180,3 +180,46 @@ func TestJobThatGivesUpNotifiesOnceAndStopsItsDuplicate(t *testing.T) {
 		}
 	}
 }
+
+func TestPaymentThatGivesUpNotifiesOnlyIfNothingWasPaid(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		failure       error
+		notifications int
+		duplicateRuns int
+	}{
+		"rejected":  {dedupe.NotCommitted(errors.New("the account is locked")), 1, 0},
+		"timed out": {context.DeadlineExceeded, 0, 1},
+	} {
+		bank, notifications := &refusingBank{err: c.failure}, 0
+		sendSorry := func(context.Context, Refund) error { notifications++; return nil }
+		cfg := refundThatGivesUp(bank, sendSorry)
+		m := consumertest.Message("refund-17", Refund{Cents: 4200})
+		w := consumertest.New(t)
+		w.Run(cfg, m)
+		bank.err = nil
+		w.Run(cfg, m)
+		if runs := w.Outcomes[0].Runs; notifications != c.notifications || runs != c.duplicateRuns {
+			t.Errorf("%s: got %d notifications and %d runs of the duplicate, want %d and %d",
+				name, notifications, runs, c.notifications, c.duplicateRuns)
+		}
+	}
+}
+
+// refusingBank fails each refund until its error is cleared.
+type refusingBank struct{ err error }
+
+func (b *refusingBank) Refund(context.Context, string, Refund) (string, error) { return "re_1", b.err }
+
+func refundThatGivesUp(bank *refusingBank, sendSorry func(context.Context, Refund) error) consumer.Config {
+	refund := func(ctx context.Context, downstreamKey string, r Refund) (string, error) {
+		id, err := bank.Refund(ctx, downstreamKey, r)
+		if consumer.IsLastAttempt(ctx, err) {
+			return "", dedupe.GiveUp(err, func(ctx context.Context) error { return sendSorry(ctx, r) })
+		}
+		return id, err
+	}
+	return consumer.Config{
+		Operation: "refund", Handler: consumer.Call(refund), Recovery: dedupe.SameKey(24 * time.Hour), MaxAttempts: 3,
+	}
+}

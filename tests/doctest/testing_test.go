@@ -64,15 +64,15 @@ func TestNoCrashLosesAReminder(t *testing.T) {
 	})
 }
 
-// fakeGateway pays once for each idempotency key.
+// fakeGateway pays once for each downstream key.
 type fakeGateway map[string]int
 
-func (g fakeGateway) Refund(ctx context.Context, key string, r struct{ Cents int }) (id string, err error) {
+func (g fakeGateway) Refund(ctx context.Context, downstreamKey string, r struct{ Cents int }) (string, error) {
 	if err := ctx.Err(); err != nil { // This lets EveryCrash crash here too.
 		return "", err
 	}
-	g[key] = r.Cents
-	return "re_" + key, nil
+	g[downstreamKey] = r.Cents
+	return "re_" + downstreamKey, nil
 }
 
 func TestNoCrashRefundsTwiceAtAGatewayWithKeys(t *testing.T) {
@@ -84,7 +84,7 @@ func TestNoCrashRefundsTwiceAtAGatewayWithKeys(t *testing.T) {
 			Handler:   consumer.Call(gateway.Refund),
 			Recovery:  dedupe.SameKey(24 * time.Hour),
 		}
-		status := w.Run(cfg, consumertest.Message("order-17", `{"cents": 4200}`))
+		status := w.Run(cfg, consumertest.Message("refund-17", `{"cents": 4200}`))
 		if status != consumertest.Completed || len(gateway) != 1 {
 			t.Errorf("got %s with %d refunds, want completed with 1", status, len(gateway))
 		}
