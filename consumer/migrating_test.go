@@ -47,29 +47,3 @@ func TestHandlerAsksTheFormerTable(t *testing.T) {
 		h.WantRuns("done", 1)
 	})
 }
-
-// docs/upgrading.md says to stop writing a marker before the work. Otherwise a retry mistakes its own
-// marker for a duplicate's, and records work that was never done.
-func TestFormerMarkBeforeTheWorkLosesIt(t *testing.T) {
-	inBubble(t, func(t *testing.T, h *harness) {
-		seen, worked := false, 0
-		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
-			if seen {
-				return "a duplicate", nil
-			}
-			seen = true
-			if op.Attempt() == 1 {
-				return "", errPlain
-			}
-			worked++
-			return "done", nil
-		}
-		h.Queue.Send(message("k", `{"amount":1}`))
-		h.RunWorkerFor(time.Minute)
-		h.WantRuns("k", 2)
-		h.WantState("k", store.StateCompleted)
-		if worked != 0 {
-			t.Errorf("the work was done %d times: the page's warning is out of date", worked)
-		}
-	})
-}

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 )
 
-// A problemResponse is an RFC 9457 error from the middleware. Each code has a section in docs/http.md.
+// A problemResponse is an RFC 9457 error from the middleware. Each code has a row in docs/metrics.md.
 type problemResponse struct {
 	status       int
 	code, detail string

@@ -117,7 +117,6 @@ func TestLIF04_ThreeReconcilersOverOneTable(t *testing.T) {
 }
 
 // Nearly all listed records belong to another operation, and must not hide the few of this one.
-// docs/deploying.md quotes these numbers.
 func TestCountingAHundredThousandListedRecordsIsCheap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -192,7 +192,6 @@ func (f *fleet) wantResolved(keys []dedupe.Key) {
 	}
 }
 
-// docs/deploying.md quotes these numbers.
 func TestOneScanServesAllOperationsAndProcesses(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {

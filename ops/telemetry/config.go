@@ -36,8 +36,8 @@ type Config struct {
 	// for a long time. Default: a delivery continues the producer's trace.
 	NewRootSpans bool
 
-	// Logger gets an Info event for each change of state and each replayed duplicate. Set it to follow an operation in
-	// your logs. Default: no events. docs/observability.md lists the fields.
+	// Logger gets an Info event for each change of state and each skipped duplicate. Set it to follow an operation in
+	// your logs. Default: no events. docs/observability.md names the main fields.
 	Logger *slog.Logger
 
 	// MeterProvider receives the metrics. Default: OpenTelemetry's global one.

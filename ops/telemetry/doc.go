@@ -9,7 +9,7 @@
 //
 // # Metrics
 //
-// docs/observability.md lists the metrics. The folder ops/deploy has alerts and a dashboard.
+// docs/metrics.md lists the metrics. The folder ops/deploy has alerts and a dashboard.
 // No metric holds keys or message ids. Tenants appear only with [Config].MaxTenants.
 //
 // # Traces

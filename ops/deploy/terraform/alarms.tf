@@ -1,5 +1,5 @@
-# Alarms on what AWS itself can see. docs/observability.md lists the failures, and tests/deploy/alerts
-# plays each of them against this file. Only the workers know what became of an operation: see ops/deploy/prometheus.
+# Alarms on what AWS itself can see. tests/deploy/alerts lists the failures, and plays each of them against this file.
+# Only the workers know what became of an operation: see ops/deploy/prometheus.
 locals {
   ticket_actions = var.ticket_actions == null ? var.alarm_actions : var.ticket_actions
 

@@ -3,10 +3,10 @@ package costs_test
 import (
 	"context"
 	"flag"
+	"fmt"
 	"log/slog"
 	"math"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-var rewrite = flag.Bool("rewrite", false, "rewrite the table of docs/deploying.md")
+var rewrite = flag.Bool("rewrite", false, "rewrite testdata/costs.md")
 
 // Every number of the table is what the path costs, in requests and in units of capacity as DynamoDB bills them.
 func TestCostsOfPaths(t *testing.T) {
@@ -48,43 +48,60 @@ func TestCostsOfPaths(t *testing.T) {
 	}
 }
 
-const (
-	begin = "<!-- costs: begin -->\n"
-	end   = "<!-- costs: end -->\n"
-)
+const costsHeader = `# Cost of each path
 
-func TestCostsDocument(t *testing.T) {
+The tests of this package count these figures on an emulator, under Lookup unless a row says otherwise. Keys have 26
+characters, and the provider's ids have 27. Write units include the index.
+
+| path | DynamoDB requests | write units | read units | write units of the index | SQS calls to send |
+|---|---|---|---|---|---|
+`
+
+func TestCostsMatchTheGoldenFile(t *testing.T) {
 	t.Parallel()
-	file := filepath.Join("..", "..", "..", "docs", "costs.md")
-	page, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	head, rest, ok := strings.Cut(string(page), begin)
-	_, tail, closed := strings.Cut(rest, end)
-	if !ok || !closed {
-		t.Fatalf("%s has no place for the table between %q and %q", file, begin, end)
-	}
-	var b strings.Builder
-	b.WriteString(head + begin +
-		"| path | DynamoDB requests | write units | read units | write units of the index | SQS calls to send |\n" +
-		"|---|---|---|---|---|---|\n")
+	const file = "testdata/costs.md"
+	var want strings.Builder
+	want.WriteString(costsHeader)
 	for _, p := range all() {
-		b.WriteString("| " + p.name + " " + p.want.String() + "\n")
+		want.WriteString("| " + p.name + " " + p.want.String() + "\n")
 	}
-	b.WriteString(end + tail)
 	if *rewrite {
-		if err := os.WriteFile(file, []byte(b.String()), 0o644); err != nil {
+		if err := os.WriteFile(file, []byte(want.String()), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		return
 	}
-	if b.String() != string(page) {
-		t.Errorf("the table of %s is not that of this package; write it anew with -rewrite", file)
+	if got, err := os.ReadFile(file); err != nil || string(got) != want.String() {
+		t.Errorf("%s differs from the paths of this package (error: %v); run make golden", file, err)
 	}
 }
 
-// docs/deploying.md gives this formula. The results cannot be compressed, so they are stored at their full size.
+func TestDeployingPageShowsTheCommonCosts(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../../docs/deploying.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	paths := all()
+	for label, name := range map[string]string{
+		"A job or a refund completes":                    "a `Call` under `SameKey`",
+		"A duplicate is skipped":                         "duplicate after completion",
+		"An attempt fails":                               "failed attempt",
+		"Its retry completes":                            "attempt after a release",
+		"A handler with two steps completes":             "the same with two steps",
+		"An operation completes with an audit trail":     "operation with an audit trail",
+		"An operation completes with a result of 10 KiB": "operation with a result of 10 KiB",
+	} {
+		i := slices.IndexFunc(paths, func(p path) bool { return strings.HasPrefix(p.name, name) })
+		if i < 0 {
+			t.Fatalf("no path is named %q", name)
+		}
+		if row := fmt.Sprintf("| %s | %g |", label, paths[i].want.write); !strings.Contains(string(page), row) {
+			t.Errorf("docs/deploying.md lacks the row %s", row)
+		}
+	}
+}
+
+// docs/deploying.md gives this rule for large results. These cannot be compressed, so they are stored at full size.
 func TestWriteUnitsFollowTheFormula(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{0, 100, 400, 2000, 10_000, 100_000} {

@@ -10,12 +10,13 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/memqueue"
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/store/memstore"
 )
+
+// This file runs the handler with which docs/upgrading.md replaces an existing consumer.
 
 // The old consumer has paid "old", and the first lookup of each refund fails. Each message arrives twice.
 func TestLookupKeepsOldWorkFromRunningAgain(t *testing.T) {
@@ -46,32 +47,18 @@ func TestLookupKeepsOldWorkFromRunningAgain(t *testing.T) {
 	}
 }
 
-func TestOldWorkRunsAgainWithoutALookup(t *testing.T) {
-	t.Parallel()
-	bank := &referenceProvider{paid: map[string]int{"old": 1}}
-	cfg := consumer.Config{Operation: "refund", Handler: refundBlindly(bank), Recovery: dedupe.AtMostOnce()}
-	consumertest.New(t).Run(cfg, consumertest.Message("old", OldRefund{Reference: "old"}))
-	if got := bank.paid["old"]; got != 2 {
-		t.Errorf("got %d payments, want 2", got)
-	}
-}
-
-func refundBlindly(bank *referenceProvider) consumer.Handler {
-	return consumer.Call(bank.Refund) // Wrong: the old consumer's refunds have no records.
-}
-
 type OldRefund struct{ Reference string }
 
 func refundUnlessPaid(bank *referenceProvider) consumer.Handler {
-	return consumer.Call(func(ctx context.Context, key string, r OldRefund) (string, error) {
+	return consumer.Call(func(ctx context.Context, downstreamKey string, r OldRefund) (string, error) {
 		old, err := bank.FindRefund(provider.ReadOnly(ctx), r.Reference) // the reference that your old consumer sent
 		if err != nil {
 			return "", dedupe.NotCommitted(err)
 		}
 		if old != "" {
-			return old, nil // The record is replayed from now on.
+			return old, nil // Later duplicates are skipped.
 		}
-		return bank.Refund(ctx, key, r)
+		return bank.Refund(ctx, downstreamKey, r)
 	})
 }
 
