@@ -25,7 +25,7 @@ func _(
 	case err != nil:
 		return "", dedupe.NotCommitted(err)
 	case old.Status == "COMPLETED":
-		return old.RefundID, nil // The new record is replayed from now on.
+		return old.RefundID, nil // Later duplicates are skipped.
 	case old.Status == "INPROGRESS":
 		return "", dedupe.Unknown(errFunctionDied)
 	}

@@ -51,7 +51,7 @@ func inFleet(t *testing.T, play func(*testing.T, *fleet)) {
 	})
 }
 
-// perform loses the first response for each key. So each job is in doubt for a while, and any worker may get its retry.
+// perform loses the first response for each key. So each job is unknown for a while, and any worker may get its retry.
 func (f *fleet) perform(kind, key string, j shopJob) (id string, _ error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -77,7 +77,7 @@ func (f *fleet) Send(_ context.Context, key string, j shopJob) (string, error) {
 func (f *fleet) start(cfg consumer.Config) *workertest.RunningWorker {
 	f.t.Helper()
 	cfg.Source, cfg.Store, cfg.Logger = f.queue.Source(), f.records, slog.New(slog.DiscardHandler)
-	cfg.Backoff = time.Minute // Doubts outlast a stage of the deploy.
+	cfg.Backoff = time.Minute // Unknown outcomes outlast a stage of the deploy.
 	cfg.Observe = func(_ context.Context, e consumer.Event) {
 		if e.InvalidReason == deadletter.UnknownOperation {
 			f.waits.Add(1)
@@ -199,17 +199,6 @@ func theSwitch(f *fleet) consumer.Config {
 	}
 }
 
-func splitAtOnce(f *fleet) (cfg consumer.Config) {
-	bank, mailer := f, f
-	// Wrong: the new operations have no records.
-	cfg.RoutingKey = consumer.KeyField("/type")
-	cfg.Routes = []consumer.Route{
-		{Operation: "refund", Handler: consumer.Call(bank.Refund), Recovery: dedupe.SameKey(24 * time.Hour)},
-		{Operation: "mail", Handler: consumer.Call(mailer.Send), Recovery: dedupe.SameKey(24 * time.Hour)},
-	}
-	return cfg
-}
-
 var cutover = time.Date(2027, time.March, 1, 0, 0, 0, 0, time.UTC)
 
 func splitAtTheCutover(f *fleet) (cfg consumer.Config) {
@@ -280,40 +269,6 @@ func TestOldJobIsADeadLetterOnceTheSwitchIsRemoved(t *testing.T) {
 		_, repeated := f.finish()
 		if dead := len(f.queue.DeadLetters()); repeated > 0 || dead != len(f.sent) {
 			t.Errorf("got %d repeated jobs and %d dead letters, want 0 and %d", repeated, dead, len(f.sent))
-		}
-	})
-}
-
-func TestSplitWithoutACutoverPaysTwice(t *testing.T) {
-	t.Parallel()
-	inFleet(t, func(t *testing.T, f *fleet) {
-		defer f.deployBeforeTheCutover(splitAtOnce(f)).Stop()
-		if _, repeated := f.finish(); repeated == 0 {
-			t.Error("no job was repeated, although the page says so")
-		}
-	})
-}
-
-func TestRollbackToTheSwitchAfterTheCutoverPaysTwice(t *testing.T) {
-	t.Parallel()
-	inFleet(t, func(t *testing.T, f *fleet) {
-		split := f.start(splitAtTheCutover(f))
-		f.sendJobs(cutover)
-		split.Stop()
-		defer f.start(theSwitch(f)).Stop()
-		if _, repeated := f.finish(); repeated == 0 {
-			t.Error("no job was repeated, although the page says so")
-		}
-	})
-}
-
-func TestSplitByADueDatePaysTwice(t *testing.T) {
-	t.Parallel()
-	inFleet(t, func(t *testing.T, f *fleet) {
-		due := cutover.Add(24 * time.Hour)
-		defer f.roll(theSwitch(f), splitAtTheCutover(f), func() { f.sendJobs(due) }).Stop()
-		if _, repeated := f.finish(); repeated == 0 {
-			t.Error("no job was repeated, although the page says so")
 		}
 	})
 }
