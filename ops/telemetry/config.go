@@ -37,7 +37,7 @@ type Config struct {
 	NewRootSpans bool
 
 	// Logger gets an Info event for each change of state and each skipped duplicate. Set it to follow an operation in
-	// your logs. Default: no events. docs/observability.md names the main fields.
+	// your logs. Default: no events. docs/metrics.md lists the fields.
 	Logger *slog.Logger
 
 	// MeterProvider receives the metrics. Default: OpenTelemetry's global one.

@@ -28,7 +28,7 @@ func TestOneEventForEachTransition(t *testing.T) {
 		if strings.Contains(text.String(), "secret") {
 			t.Errorf("the key is in the log: %s", text.String())
 		}
-		book, said := read(t, guide), ""
+		book, said := read(t, reference), ""
 		for line := range strings.Lines(text.String()) {
 			var e map[string]any
 			if err := json.Unmarshal([]byte(line), &e); err != nil {
@@ -38,7 +38,7 @@ func TestOneEventForEachTransition(t *testing.T) {
 			for name := range e {
 				if name != slog.TimeKey && name != slog.LevelKey &&
 					name != slog.MessageKey && !strings.Contains(book, "`"+name+"`") {
-					t.Errorf("%s does not list the field %s", guide, name)
+					t.Errorf("%s does not list the field %s", reference, name)
 				}
 			}
 			if e["trace_id"] == nil || e["tenant"] != "acme" {

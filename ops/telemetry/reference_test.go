@@ -70,7 +70,7 @@ func reasonRows(t *testing.T) string {
 	for node := range ast.Preorder(file) {
 		if spec, ok := node.(*ast.ValueSpec); ok {
 			reason := strings.Trim(spec.Values[0].(*ast.BasicLit).Value, `"`)
-			subject := regexp.MustCompile(`^` + spec.Names[0].Name + `(:| means( that)?) `)
+			subject := regexp.MustCompile(`^` + spec.Names[0].Name + `(:| is| means( that)?) `)
 			meaning := subject.ReplaceAllString(spec.Doc.Text()+spec.Comment.Text(), "")
 			if meaning == "" {
 				t.Fatalf("deadletter.%s has no comment", spec.Names[0])

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -22,6 +24,22 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 	"github.com/claimonce/claimonce/store/postgres"
 )
+
+func TestHTTPPageHasASectionForEachProblem(t *testing.T) {
+	t.Parallel()
+	files, _ := filepath.Glob("../../adapters/idemhttp/*.go")
+	codes := regexp.MustCompile(`(?:nonRetryable|retryable)Problem\([\w.]+,\s"(\w+)"`).
+		FindAllStringSubmatch(readCode(t, files...), -1)
+	page := read(t, "../../docs/http.md")
+	for _, code := range codes {
+		if !strings.Contains(page, "\n### "+code[1]+"\n") {
+			t.Errorf("got no section for %s, want one", code[1])
+		}
+	}
+	if got := strings.Count(page, "\n### "); got != len(codes) {
+		t.Errorf("got %d sections, want %d", got, len(codes))
+	}
+}
 
 // A reconciler finds the charge of a client that has not come back. Only the client's retry completes the operation.
 func TestFoundChargeStaysListedUntilTheClientRetries(t *testing.T) {
