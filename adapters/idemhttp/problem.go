@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 )
 
-// A problemResponse is an RFC 9457 error from the middleware. docs/http.md lists each code.
+// A problemResponse is an RFC 9457 error from the middleware. Each code has a row in docs/metrics.md.
 type problemResponse struct {
 	status       int
 	code, detail string

@@ -43,7 +43,7 @@ type Config struct {
 	NewRootSpans bool
 
 	// Logger gets an Info event for each change of state and each skipped duplicate. Set it to follow an operation in
-	// your logs.
+	// your logs. docs/metrics.md lists the fields.
 	//
 	// By default there are no such events.
 	Logger *slog.Logger
