@@ -20,7 +20,7 @@ type refundReceipt struct {
 	ID string `json:"refund_id"`
 }
 
-// One request that was sent twice is paid once; the second message is replayed from the stored result. With sqs.Queue
+// One request that was sent twice is paid once; the second message is skipped. With sqs.Queue
 // and dynamo.Table in place of the two memory packages it is a worker for AWS.
 func Example() {
 	queue := memqueue.New(memqueue.Config{})
@@ -47,7 +47,7 @@ func Example() {
 		Handler:   consumer.JSON(pay),
 		Recovery:  dedupe.SameKey(24 * time.Hour),
 		Observe: func(_ context.Context, e consumer.Event) {
-			fmt.Printf("%v, replayed: %v\n", e.Disposition, e.Skipped)
+			fmt.Printf("%v, skipped: %v\n", e.Disposition, e.Skipped)
 			if left--; left == 0 {
 				stop()
 			}
@@ -58,6 +58,6 @@ func Example() {
 	}
 	// Output:
 	// paying 4200 back for ch_42, with a key of 36 characters
-	// acked, replayed: false
-	// acked, replayed: true
+	// acked, skipped: false
+	// acked, skipped: true
 }

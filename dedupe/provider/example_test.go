@@ -104,7 +104,7 @@ func classifyBank(r provider.Response) provider.Classification {
 	case "CAPTURE_NOT_ALLOWED", "REFUSED":
 		return dedupe.Permanent
 	case "KEY_REUSED": // An earlier request with this key may have paid.
-		return provider.InDoubt
+		return provider.Inconclusive
 	}
 	return nil // The status has its usual meaning.
 }
@@ -181,14 +181,14 @@ func ExampleStatusError() {
 }
 
 // A 422 is usually a decline. This bank also sends it for a key that an earlier request has used, which may have paid.
-func ExampleInDoubt() {
+func ExampleInconclusive() {
 	bank := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, `{"code":"KEY_REUSED"}`, http.StatusUnprocessableEntity)
 	}))
 	defer bank.Close()
 	classifier := provider.Classifier(func(r provider.Response) provider.Classification {
 		if bytes.Contains(r.Body, []byte("KEY_REUSED")) {
-			return provider.InDoubt
+			return provider.Inconclusive
 		}
 		return nil
 	})

@@ -52,7 +52,7 @@ func traceResponse(ctx context.Context) {
 func TestStatuses(t *testing.T) {
 	t.Parallel()
 	classifications := map[int]provider.Classification{
-		404: dedupe.Permanent, 503: dedupe.Unavailable, 400: provider.InDoubt,
+		404: dedupe.Permanent, 503: dedupe.Unavailable, 400: provider.Inconclusive,
 	}
 	own := provider.Classifier(func(r provider.Response) provider.Classification { return classifications[r.Status] })
 	for _, c := range []struct {

@@ -34,13 +34,13 @@ func ExampleCodec() {
 			log.Fatal(err)
 		}
 		reply, err := dedupe.Do(ctx, client, request, []byte(`{}`), dedupe.AtMostOnce(), open)
-		fmt.Println(reply.Value, "replayed:", reply.Skipped, err)
+		fmt.Println(reply.Value, "skipped:", reply.Skipped, err)
 	}
 	stored, err := records.Load(ctx, request)
 	fmt.Println("readable in the table:", bytes.Contains(stored.Result.Body, []byte("DE89 3704")), err)
 	// Output:
-	// DE89 3704 replayed: false <nil>
-	// DE89 3704 replayed: true <nil>
+	// DE89 3704 skipped: false <nil>
+	// DE89 3704 skipped: true <nil>
 	// readable in the table: false <nil>
 }
 

@@ -3,10 +3,7 @@ package rules_test
 import (
 	"flag"
 	"fmt"
-	"maps"
 	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 )

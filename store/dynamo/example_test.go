@@ -70,12 +70,12 @@ func Example() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		fmt.Println(reply.Value, "replayed:", reply.Skipped)
+		fmt.Println(reply.Value, "skipped:", reply.Skipped)
 	}
 	// Output:
 	// paying
-	// re_1 replayed: false
-	// re_1 replayed: true
+	// re_1 skipped: false
+	// re_1 skipped: true
 }
 
 // Table needs AWS, so this example is only compiled.

@@ -28,11 +28,11 @@ func ExampleTx() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		fmt.Println("replayed:", reply.Skipped)
+		fmt.Println("skipped:", reply.Skipped)
 	}
 	// Output:
-	// replayed: false
-	// replayed: true
+	// skipped: false
+	// skipped: true
 }
 
 // book only describes the writes. It returns the entry's id.

@@ -62,7 +62,7 @@ func classifyBank(r provider.Response) provider.Classification {
 	case "REFUSED": // This decline comes with the status 200.
 		return dedupe.Permanent
 	case "KEY_REUSED": // This 400 means that an earlier request may have paid.
-		return provider.InDoubt
+		return provider.Inconclusive
 	}
 	return nil // The status has its usual meaning.
 }

@@ -83,3 +83,21 @@ func (p *referenceProvider) FindRefund(_ context.Context, reference string) (str
 	}
 	return "re_" + reference, nil
 }
+
+// The guide shows this handler for a team that has only its old table.
+func _(
+	ctx context.Context, op *dedupe.Operation, r Refund, errFunctionDied error,
+	formerRecord func(context.Context, Refund) (struct{ Status, RefundID string }, error),
+	pay func(context.Context, string) (string, error),
+) (string, error) {
+	old, err := formerRecord(ctx, r) // GetItem with ConsistentRead
+	switch {
+	case err != nil:
+		return "", dedupe.NotCommitted(err)
+	case old.Status == "COMPLETED":
+		return old.RefundID, nil // Later duplicates are skipped.
+	case old.Status == "INPROGRESS":
+		return "", dedupe.Unknown(errFunctionDied)
+	}
+	return dedupe.Step(ctx, op, "refund", pay)
+}
