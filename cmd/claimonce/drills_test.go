@@ -24,7 +24,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// These are the incidents that TestRunbooksEndTheirIncidents plays.
+// These are the incidents that the tests in runbooks_test.go play.
 
 var (
 	errResponseLost = errors.New("the response was lost") // The provider has paid.
@@ -71,7 +71,7 @@ func (d *drill) claims(id string, cfg dedupe.Config) {
 }
 
 func receivingIsDenied(d *drill) {
-	d.own["refunds"] = d.queue
+	d.own["$QUEUE_URL"] = d.queue
 	grant := d.denies("ReceiveMessage")
 	wantTexts(d.t, d.types("doctor", exitFailed), "sqs:ReceiveMessage")
 	grant()
@@ -79,13 +79,13 @@ func receivingIsDenied(d *drill) {
 }
 
 func writingIsDenied(d *drill) {
-	d.own["refunds"] = d.queue
+	d.own["$QUEUE_URL"] = d.queue
 	grant := d.denies("PutItem")
 	wantTexts(d.t, d.types("doctor", exitFailed), "dynamodb:PutItem")
-	d.sees("table check", "note:", "dynamodb:PutItem")
+	d.wantSays("table check", "note:", "dynamodb:PutItem")
 	grant()
 	d.types("doctor", 0)
-	d.sees("table check", ": ok\n")
+	d.wantSays("table check", ": ok\n")
 }
 
 func aNewerVersionWroteTheRecord(d *drill) {
@@ -103,7 +103,7 @@ func theRecordIsCorrupt(d *drill) {
 func everyMessageFails(d *drill) {
 	d.deploy(func(c *consumer.Config) { c.Dedupe.MaxAttempts = 0 }) // The default lasts for hours.
 	d.meetsBriefly(errNotSent)
-	d.sees("list", d.own["KEY"])
+	d.sees("list", subject)
 	d.sees("inspect", "535 bad password")
 	d.wantEnd(store.StateCompleted, 1)
 }
@@ -178,13 +178,15 @@ func oneTenantFails(d *drill) {
 // inDoubt leaves the step's outcome unknown, and finds the operation. Its message is then a dead letter.
 func (d *drill) inDoubt(response error) {
 	d.meets(response)
-	d.sees("list$", d.own["KEY"], "unknown")
+	d.sees("list$", subject, "unknown")
 	d.sees("inspect", "pay: unknown", "downstream key", "until an operator resolves it")
 }
 
+func theUnknownOutcomeIsFound(d *drill) { d.inDoubt(errResponseLost) }
+
 func itWasPaid(d *drill) {
 	d.inDoubt(errResponseLost)
-	d.applies("--step")
+	d.applies("--provider-id")
 	d.sees("list$", "redrive to finish")
 	d.applies("redrive")
 	d.wantEnd(store.StateCompleted, 1)
@@ -192,7 +194,7 @@ func itWasPaid(d *drill) {
 
 func itWasNotPaid(d *drill) {
 	d.inDoubt(errRequestLost)
-	d.applies("allow-retry")
+	d.applies("refund --reason 'not at the bank'")
 	d.applies("redrive")
 	d.wantEnd(store.StateCompleted, 1)
 }
@@ -206,15 +208,15 @@ func itMustNotRun(d *drill) {
 
 func allIsDone(d *drill) {
 	d.inDoubt(errResponseLost)
-	d.applies("--skip-steps")
+	d.applies("refund --skip-steps")
 	d.send(subject)
 	d.wantEnd(store.StateCompleted, 1)
 }
 
 func itIsUnwanted(d *drill) {
 	d.meets(errNotSent)
-	d.sees("list$", d.own["KEY"], "exhausted")
-	d.applies("withdrawn")
+	d.sees("list$", subject, "exhausted")
+	d.applies(plainTerminate)
 	d.types("redrive", exitRejected, "--apply")
 	d.wantEnd(store.StateTerminated, 0)
 }
@@ -250,31 +252,23 @@ func (d *drill) sendsCorrection() {
 
 func anExhaustedRequestIsCorrected(d *drill) {
 	d.meets(errNotSent)
-	d.applies("KEY --reason")
-	wantTexts(d.t, d.types("KEY --reason", exitRejected), "it has ended already")
+	d.applies(plainTerminate)
+	wantTexts(d.t, d.types(plainTerminate, exitRejected), "it has ended already")
 	d.sendsCorrection()
 }
 
 func aQueuedRequestIsCorrected(d *drill) {
 	d.send(subject)
-	wantTexts(d.t, d.types("KEY --reason", exitNotFound), "nothing is stored under this key")
+	wantTexts(d.t, d.types(plainTerminate, exitNotFound), "nothing is stored under this key")
 	d.applies("--queued")
 	d.sendsCorrection()
 }
 
 func aRequestInDoubtIsCorrected(d *drill) {
 	d.meets(errRequestLost)
-	wantTexts(d.t, d.types("KEY --reason", exitRejected), "an attempt may have taken effect")
+	wantTexts(d.t, d.types(plainTerminate, exitRejected), "an attempt may have taken effect")
 	d.applies("--verified")
 	d.sendsCorrection()
-}
-
-func unknownOutcomesAreCounted(d *drill) {
-	basetest.WantEqual(d.t, "count", d.types("list", 0), "0")
-	d.leave("order-1", true, errReset)
-	d.leave("order-2", true, errReset)
-	d.leave("order-3", true, nil)
-	basetest.WantEqual(d.t, "count", d.types("list", 0), "2")
 }
 
 func oneOrderIsUnavailable(d *drill) {
@@ -301,7 +295,7 @@ func theQueueWasRenamed(d *drill) {
 	find := func(context.Context, reconcile.Query) (string, bool, error) { return "re_91", true, nil }
 	d.deploy(func(c *consumer.Config) { c.Recovery = reconcile.Lookup(time.Minute, reconcile.Step("pay", find)) })
 	d.work(moment)
-	d.sees("list", d.own["KEY"], "old-refunds")
+	d.sees("list", subject, "old-refunds")
 	d.sees("redrive", "the queue old-refunds", "goes to “refunds”")
 	d.applies("redrive")
 	d.wantEnd(store.StateCompleted, 1)
@@ -309,12 +303,12 @@ func theQueueWasRenamed(d *drill) {
 
 func theOldSourceLeftAClaim(d *drill) {
 	d.claims(subject, dedupe.Config{ReconcileGroup: "the queue old-refunds"})
-	d.sees("in_progress", d.own["KEY"], "old-refunds")
+	d.sees("in_progress", subject, "old-refunds")
 	time.Sleep(10 * time.Minute)
-	if out := d.sees("list --json$"); strings.Contains(out, d.own["KEY"]) {
+	if out := d.sees("list --json$"); strings.Contains(out, subject) {
 		d.t.Errorf("got %s, want nothing that needs attention", out)
 	}
-	d.sees("unknown", d.own["KEY"], "old-refunds")
+	d.sees("unknown", subject, "old-refunds")
 }
 
 func exhaustedJobsPileUp(d *drill) {
@@ -322,7 +316,7 @@ func exhaustedJobsPileUp(d *drill) {
 	d.attempt(job("old-job"), errNotSent)
 	time.Sleep(15 * 24 * time.Hour)
 	d.attempt(job("new-job"), errNotSent)
-	d.applies("terminate")
+	d.applies("--exhausted")
 	listed := d.does("list", 0)
 	wantTexts(d.t, listed, "new-job")
 	d.wantNo(listed, "old-job")
@@ -334,7 +328,7 @@ func queryingIsDenied(d *drill) {
 	d.types("table check", 0)
 	wantTexts(d.t, d.types("list", exitFailed), "Query on the index")
 	grant()
-	d.sees("list", d.own["KEY"])
+	d.sees("list", subject)
 }
 
 func theIndexIsMissing(d *drill) {
@@ -384,7 +378,7 @@ func theDestinationIsMissing(d *drill) {
 	time.Sleep(12 * time.Minute) // The alert fires now.
 	d.findsInLog("outbox messages could not be sent", "receipts", " in=", keyOf(subject).Hash())
 	d.wantSays("inspect "+keyOf(subject).StoreID(), "completed, messages not sent")
-	d.sees("list", "nothing found")
+	d.wantSays("list", "nothing found")
 	createQueue()
 	d.wantReceipts(1)
 }
@@ -408,7 +402,7 @@ func theMessagesAreSentByHand(d *drill) {
 	}
 	d.work(4 * time.Minute)
 	d.change = sending
-	d.sees("list", d.own["KEY"], "messages not sent")
+	d.wantSays("list", subject, "messages not sent")
 	d.wantSays("list --older-than 1d", "nothing found")
 	d.wantSays("list --operation mail", "nothing found")
 	createQueue()
@@ -420,16 +414,16 @@ func theMessagesAreSentByHand(d *drill) {
 }
 
 // The operation has ended, so it is not listed, and the log gives only its hash.
-func theProvidersKeyIsFound(d *drill) {
+func theDownstreamKeyIsFound(d *drill) {
 	d.meets(nil)
-	d.sees("inspect", d.own["KEY"], d.providerKey)
+	d.sees("inspect", subject, d.providerKey)
 }
 
 func theAccountIsOpenAgain(d *drill) {
 	d.meets(dedupe.Permanent(errors.New("the account is closed")))
-	d.sees("dead-letters --operation", "operation_failed", "the account is closed")
-	d.applies("allow-retry")
-	d.applies("claimonce redrive")
+	d.wantSays("dead-letters -o refund --queue refunds", "operation_failed", "the account is closed")
+	d.applies("still owed")
+	d.applies("redrive")
 	d.wantEnd(store.StateCompleted, 1)
 }
 
@@ -440,20 +434,20 @@ func aStubsOperationIsChecked(d *drill) {
 }
 
 // onlyTheOldClaimIsListed checks a list of operations that have been in progress for longer than age.
-func (d *drill) onlyTheOldClaimIsListed(age time.Duration, cfg dedupe.Config) {
+func (d *drill) onlyTheOldClaimIsListed(state string, age time.Duration, cfg dedupe.Config) {
 	d.claims(subject, cfg)
 	time.Sleep(2 * time.Minute)
 	d.claims("order-young", cfg)
 	time.Sleep(age - time.Minute)
-	d.wantNo(d.sees("list", d.own["KEY"]), "order-young")
+	d.wantNo(d.sees("--state "+state, subject), "order-young")
 }
 
 // The long lease stands in for the renewals of a hung handler.
 func aHandlerHangs(d *drill) {
-	d.onlyTheOldClaimIsListed(time.Hour, dedupe.Config{Lease: 2 * time.Hour})
+	d.onlyTheOldClaimIsListed("in_progress", time.Hour, dedupe.Config{Lease: 2 * time.Hour})
 }
 
-func aWorkerDiedHoursAgo(d *drill) { d.onlyTheOldClaimIsListed(3*time.Hour, dedupe.Config{}) }
+func aWorkerDiedHoursAgo(d *drill) { d.onlyTheOldClaimIsListed("unknown", 3*time.Hour, dedupe.Config{}) }
 
 func aFailedJobIsRedriven(d *drill) {
 	deploy := func(result error) {
@@ -464,8 +458,9 @@ func aFailedJobIsRedriven(d *drill) {
 	}
 	deploy(dedupe.Permanent(errReset))
 	d.meets(nil)
-	d.sees("redrive --operation", "permanent", "it runs again")
+	d.sees("dead-letters", "permanent")
+	d.sees("redrive", "permanent", "it runs again")
 	deploy(nil)
-	d.applies("redrive --operation")
+	d.applies("redrive")
 	d.wantEnd(store.StateCompleted, 0)
 }

@@ -26,6 +26,8 @@ import (
 const (
 	noteStep = "credit-note"
 	payStep  = "pay-back"
+
+	severalSteps = "### If the handler has several steps" // The guide has another compare command under this heading.
 )
 
 // A carelessBank books every request, whatever its key.
@@ -237,7 +239,7 @@ func (d *restoreDrill) followGuide() {
 	d.write("bank.csv", "reference,id,status\n"+d.bank.statements[payStep])
 	d.write("failed.txt", "declined\nlost-declined\n")
 	var codes []int
-	paid := d.guideCommands("## 1.", "## 5.")
+	paid := slices.Concat(d.guideCommands("## 1.", "## 3."), d.guideCommands(severalSteps, "## 5."))
 	failed := d.guideCommands("## 5.", "## Terraform")
 	for _, line := range slices.Concat(paid, paid[len(paid)-2:], failed, failed) { // It says to repeat each import.
 		code, stderr := d.shell(line)
@@ -313,7 +315,7 @@ func TestPostgresRestoreByTheGuidePaysNothingTwice(t *testing.T) {
 	}
 }
 
-func TestPostgresRestoreByTheRecipeForACall(t *testing.T) {
+func TestPostgresRestoreByTheGuideForACall(t *testing.T) {
 	d := newRestoreDrill(t)
 	statement := "reference,id,status\n"
 	for _, status := range []string{"paid", "pending", "declined"} {
@@ -323,7 +325,8 @@ func TestPostgresRestoreByTheRecipeForACall(t *testing.T) {
 	d.write("bank.csv", statement)
 	d.write("sent.txt", "paid\npending\ndeclined\nwaiting\n")
 	d.write("failed.txt", "declined\n")
-	for _, line := range d.guideCommands("## In short", "## 1.") {
+	lines := slices.Concat(d.guideCommands("## 1.", severalSteps), d.guideCommands("## 4.", "## Terraform"))
+	for _, line := range lines {
 		want := exitOK
 		if strings.Contains(line, " compare ") {
 			want = exitRejected // Two keys are not paid.

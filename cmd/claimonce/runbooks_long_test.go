@@ -17,17 +17,25 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This runbook needs sh, grep and jq.
+// This runbook needs sh, grep and jq. The page has the commands for the booked payments. The others here retry the
+// rest, which is safe only because the drill's statement is complete.
 func TestStatementRunbookResolvesUnknownPayments(t *testing.T) {
 	t.Parallel()
-	commands := runbooks(t, readFile(t, runbookPage))[statementRunbook]
-	runDrills(t, statementRunbook, commands, aStatementResolvesSteps, aStatementResolvesCallsWithoutTenants)
+	text := textBetween(t, "../../docs/reconciliation.md", "## Resolve unknown outcomes", "## Export")
+	commands := append(commandsIn(text),
+		"claimonce list --state unknown -o refund --limit 10000 --json >unknown.jsonl",
+		`rows='"tenant,key", (inputs | select(.created_at >= "2026-06-01") | [.tenant, .key] | @csv)'`,
+		`(grep . found.jsonl >&2 || jq -nr "$rows" unknown.jsonl) >unpaid.txt`,
+		"claimonce allow-retry -o refund --keys unpaid.txt --state unknown --step pay-back --reason owed --as-of "+
+			exampleTime,
+		"claimonce redrive -o refund --queue refunds")
+	runbook{commands: commands, mayScan: true}.run(t, aStatementResolvesSteps, aStatementResolvesCallsWithoutTenants)
 }
 
 func aStatementResolvesSteps(d *drill) { d.resolvesFromStatement("acme") }
 
 func aStatementResolvesCallsWithoutTenants(d *drill) {
-	d.own["pay"] = "refund"
+	d.own["pay-back"] = "refund"
 	d.deploy(func(c *consumer.Config) {
 		c.Tenant = consumer.TenantSource{}
 		c.Handler = consumer.Call(func(ctx context.Context, key string, _ int) (string, error) {
@@ -42,7 +50,7 @@ func (d *drill) resolvesFromStatement(tenant string) {
 	report := d.comparesAsJSON()
 	basetest.WantEqual(d.t, "unpaid keys while a booked one is unknown", d.listsUnpaid(report), "")
 
-	args, err := words(d.runsShell(map[string]string{"found.jsonl": report}, "complete.sh",
+	args, err := words(d.runsShell(map[string]string{"found.jsonl": report}, "resolve.sh",
 		"booked=", "decide=", "jq -r"))
 	basetest.Must(d.t, err)
 	if code, _, stderr := d.runArgs(d.t.Context(), args); code != 0 {

@@ -2,11 +2,12 @@ package main
 
 import "github.com/claimonce/claimonce/store"
 
-const statementRunbook = "Resolve unknown payments from a statement"
+// plainTerminate picks the terminate command that has neither --verified nor --queued.
+const plainTerminate = "refund --reason 'canceled'"
 
 func aTriedPaymentIsCanceled(d *drill) {
 	d.meetsBriefly(errForbidden)
-	d.applies("KEY --reason")
+	d.applies(plainTerminate)
 	d.wantEnd(store.StateTerminated, 0)
 }
 
@@ -14,4 +15,12 @@ func aQueuedPaymentIsCanceled(d *drill) {
 	d.send(subject)
 	d.applies("--queued")
 	d.wantEnd(store.StateTerminated, 0)
+}
+
+func anUnknownPaymentIsPaidByHand(d *drill) {
+	d.meets(errRequestLost)
+	d.applies("--verified")
+	d.applies("paid by check")
+	d.send(subject)
+	d.wantEnd(store.StateCompleted, 0)
 }

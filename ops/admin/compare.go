@@ -55,7 +55,7 @@ type Statement struct {
 
 	// ScanRate is the maximum number of records to read per second.
 	// Raise it if a database or a provisioned table has capacity to spare.
-	// Default: 5,000, or more on on-demand DynamoDB. See docs/reconciliation.md.
+	// Default: 5,000, or more on on-demand DynamoDB.
 	ScanRate float64
 	// Progress, if set, is called before the scan, and after each page or error, on the goroutine that called Compare.
 	Progress func(ScanProgress)

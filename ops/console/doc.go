@@ -19,7 +19,6 @@
 //
 // The console keeps in memory the dead letters that it has received, the proposals that await a second operator's
 // approval, and the reports of actions. Send all users to the same replica.
-// docs/console.md has the cost of each page.
 //
 // This package's API is not promised: any release may change it.
 package console
