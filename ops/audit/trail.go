@@ -187,7 +187,7 @@ type Config struct {
 	// may hold personal data, because it outlives the records. [dedupe.Config].RedactErrors still hides the texts.
 	// Default: false.
 	IncludeDetails bool
-	// AllEvents adds renewals, step starts and replayed duplicates. Set it if you must account for each delivery.
+	// AllEvents adds renewals, step starts and skipped duplicates. Set it if you must account for each delivery.
 	// Default: only state changes, operators' decisions and incidents.
 	AllEvents bool
 
