@@ -447,7 +447,9 @@ func aHandlerHangs(d *drill) {
 	d.onlyTheOldClaimIsListed("in_progress", time.Hour, dedupe.Config{Lease: 2 * time.Hour})
 }
 
-func aWorkerDiedHoursAgo(d *drill) { d.onlyTheOldClaimIsListed("unknown", 3*time.Hour, dedupe.Config{}) }
+func aWorkerDiedHoursAgo(d *drill) {
+	d.onlyTheOldClaimIsListed("unknown", 3*time.Hour, dedupe.Config{})
+}
 
 func aFailedJobIsRedriven(d *drill) {
 	deploy := func(result error) {
