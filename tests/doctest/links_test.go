@@ -1,34 +1,30 @@
 package doctest_test
 
 import (
-	"io/fs"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
 )
 
-// An error is short because it links to its advice, so a renamed page or heading must not break that link.
-func TestSectionsThatTheCodeNamesExist(t *testing.T) {
+// An error or an alert is short because it links to its advice, so a renamed page or heading must not break that link.
+func TestLinksInErrorsAlertsAndCommentsResolve(t *testing.T) {
 	t.Parallel()
-	root := os.DirFS("../..")
-	link := regexp.MustCompile(`((?:tests/)?docs/[\w-]+\.md)#([\w-]+)`)
-	links := 0
-	err := fs.WalkDir(root, ".", func(path string, _ fs.DirEntry, err error) error {
-		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
-			return err
-		}
-		source, err := fs.ReadFile(root, path)
-		for _, match := range link.FindAllStringSubmatch(string(source), -1) {
-			links++
-			if page, _ := fs.ReadFile(root, match[1]); !hasAnchor(string(page), match[2]) {
-				t.Errorf("%s names %s, which does not exist", path, match[0])
+	link := regexp.MustCompile(`[\s("](docs/[\w-]+\.md)(?:#([\w-]+))?`)
+	for _, suffix := range []string{".go", ".tf", ".rules.yml", "grafana/claimonce.json"} {
+		links := 0
+		for _, path := range find(t, suffix) {
+			for _, match := range link.FindAllStringSubmatch(read(t, path), -1) {
+				links++
+				page, err := os.ReadFile("../../" + match[1])
+				if err != nil || match[2] != "" && !hasAnchor(string(page), match[2]) {
+					t.Errorf("%s links to %s, which does not exist", path, match[0][1:])
+				}
 			}
 		}
-		return err
-	})
-	if err != nil || links == 0 {
-		t.Fatalf("found %d links: %v", links, err)
+		if links == 0 {
+			t.Errorf("got no link in the files *%s, want some", suffix)
+		}
 	}
 }
 
