@@ -45,7 +45,7 @@ func resultRows(all []runResult) []resultRow {
 	add("Kafka records duplicated by producer retries", func(r runResult) int {
 		return r.Twice
 	})
-	add("deliveries replayed from the record", func(r runResult) int { return r.Deliveries["replayed"] })
+	add("duplicates skipped", func(r runResult) int { return r.Deliveries["replayed"] })
 	add("workers killed", func(r runResult) int { return r.Kills })
 	add("workers paused beyond their lease, and continued", func(r runResult) int { return r.Pauses })
 	add("workers told to stop", func(r runResult) int { return r.Stops })

@@ -250,7 +250,7 @@ func postKeyed(t *testing.T, client *http.Client, url string) (stepErr error) {
 			req.Header.Set("Idempotency-Key", key)
 			resp, err := client.Do(req.WithContext(ctx))
 			if err == nil {
-				defer resp.Body.Close()
+				defer func() { _ = resp.Body.Close() }()
 			}
 			if err := provider.Error(ctx, resp, err); err != nil {
 				return "", err
