@@ -36,7 +36,7 @@ nav:
       - Security: security.md
       - Observability: observability.md
       - Stuck payments: console.md
-      - Runbooks: runbooks.md
+      - Runbooks, troubleshooting: runbooks.md
       - Migrating and upgrading: upgrading.md
       - Reconciliation: reconciliation.md
       - Backup and restore: restore.md
