@@ -186,7 +186,7 @@ func theUnknownOutcomeIsFound(d *drill) { d.inDoubt(errResponseLost) }
 
 func itWasPaid(d *drill) {
 	d.inDoubt(errResponseLost)
-	d.applies("--provider-id")
+	d.applies("--step pay-back --provider-id")
 	d.sees("list$", "redrive to finish")
 	d.applies("redrive")
 	d.wantEnd(store.StateCompleted, 1)

@@ -121,13 +121,14 @@ func describeTransitionReport(report string) string {
 	return strings.NewReplacer(
 		"unknown by claim", "lease expired, as another delivery found",
 		"unknown by begin_reconcile", "lease expired, as a reconciler found",
-		"unknown by release", "its handler ended in doubt", "unknown by fail", "declined after an unknown outcome",
+		"unknown by release", "its handler ended without a clear outcome", "unknown by fail", "declined after an unknown outcome",
 		"resolve retryable", "lookup: not paid, so it ran again",
 		"resolve found", "lookup: the step took effect, so the handler went on",
 		"resolve completed", "lookup: paid",
 		"complete completed", "its own worker reported the effect late",
 		"release retryable", "its own worker gave it back late",
 		"fail failed", "its own worker reported the decline late",
+		"fail exhausted", "its own worker reported a decline that an operator had to confirm",
 		"operator terminated", "an operator terminated it as declined",
 		"untold ", "not reported, for example because of a kill; the record says ",
 	).Replace(report)
