@@ -121,7 +121,8 @@ func describeTransitionReport(report string) string {
 	return strings.NewReplacer(
 		"unknown by claim", "lease expired, as another delivery found",
 		"unknown by begin_reconcile", "lease expired, as a reconciler found",
-		"unknown by release", "its handler ended without a clear outcome", "unknown by fail", "declined after an unknown outcome",
+		"unknown by release", "its handler ended without a clear outcome",
+		"unknown by fail", "declined after an unknown outcome",
 		"resolve retryable", "lookup: not paid, so it ran again",
 		"resolve found", "lookup: the step took effect, so the handler went on",
 		"resolve completed", "lookup: paid",
