@@ -76,7 +76,9 @@ func play(t *testing.T, script []byte) {
 			t.Errorf("step %d, %s %+v at %v on %+v: %s; got %v %+v",
 				step, ev.Name(), ev, now, before, wrong, d.Outcome, *d.Next)
 		}
-		if d.Write {
+		// No handler can make such a report. Its record would be impossible too, and would fail later checks.
+		impossible := reportsWithoutAttempt(before, ev) && !isWithdrawn(ev)
+		if d.Write && !impossible {
 			spoil(rec) // what was stored before may be reused by others
 			rec = d.Next.Clone()
 			rec.Revision = string(rune('a' + step%26))
