@@ -63,6 +63,7 @@ func (t *deliveryTask) nackUnusableRecord(err error) queue.Settlement {
 	if errors.Is(err, payloadhash.ErrUnknownScheme) && deliveries >= maxUnknownSchemeDeliveries {
 		return t.deadLetterInvalid(deadletter.UnknownFingerprintScheme, err)
 	}
+	t.ReportFailure()
 	settlement := t.RetryLater(retrypolicy.JitteredWait(lease, retrypolicy.RandomJitter))
 	if t.c.badRecords.markUnusable(t.Event.Key, time.Now().Add(settlement.Delay+unusableRecordTTL)) {
 		t.route.log.WarnContext(t.Context(), "a record cannot be used, so its message cannot run; "+

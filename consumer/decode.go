@@ -66,6 +66,7 @@ func (t *deliveryTask) fingerprintInput() ([]byte, error) {
 func (t *deliveryTask) retryFingerprintLater(err error) queue.Settlement {
 	delay, unavailable := engine.RetryDelayOf(err)
 	backoff := t.route.backoff().DelayAfterFailure(max(t.Message.ReceiveCount, 1), retrypolicy.RandomJitter)
+	t.ReportFailure()
 	settlement := t.RetryLater(cmp.Or(delay, backoff))
 	t.Event.Err = err
 	switch {

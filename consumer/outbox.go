@@ -41,7 +41,7 @@ func (t *deliveryTask) sendOutbox(rec *store.Record) queue.Settlement {
 	f.outboxUnsent = true
 	f.outboxLost = errors.Is(err, dedupe.ErrNoResult)
 	f.waited = t.route.engine.Now().Sub(rec.EndedAt)
-	settlement := t.policy().decide(f)
+	settlement := t.decide(f)
 	settlement.Attempts = rec.Retry.Attempt
 	t.route.log.WarnContext(ctx, unsentWarning,
 		t.KeyAttr(), "messages", rec.Outbox.Count, "skipped", e.Skipped, retryAttr(settlement), "err", err)

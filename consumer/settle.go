@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"errors"
+	"time"
 
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
@@ -19,7 +20,8 @@ func (t *deliveryTask) settlementWhenUnclaimed(claim *engine.ClaimResult) queue.
 	f := t.factsOf(claim.MessageOutcome(), &claim.Record)
 	f.leaseLeft = claim.RetryAfter
 	f.foundCrash = claim.FoundCrash
-	settlement := t.policy().decide(f)
+	f.panicked = engine.IsUnknownAfterPanic(&claim.Record)
+	settlement := t.decide(f)
 
 	settlement.Attempts = claim.Record.Retry.Attempt
 	if f.outcome == engine.MessageExhausted { // The record's counter is already reset, for a later redrive.
@@ -35,8 +37,13 @@ func (t *deliveryTask) settlementWhenUnclaimed(claim *engine.ClaimResult) queue.
 
 // settlementAfterRun is for a message whose claim has succeeded, even if its outcome could not be recorded.
 func (t *deliveryTask) settlementAfterRun(r *engine.RunResult) (settlement queue.Settlement) {
+	if r.HandlerErr != nil && !t.Interrupted() {
+		t.RefreshRedrivePolicy()
+		t.c.adaptAttemptsToSource()
+	}
 	f := t.factsOf(r.MessageOutcome(), &r.Record)
 	f.claimed = true
+	f.panicked = r.Panicked()
 	f.takenBack = t.OwnershipLostErr() != nil
 	f.retryAfter = r.RetryAfter
 	f.stepUnwritten = r.StepUnwritten
@@ -51,7 +58,7 @@ func (t *deliveryTask) settlementAfterRun(r *engine.RunResult) (settlement queue
 		settlement.Attempts = r.Record.Retry.Attempt
 		return settlement
 	default:
-		settlement = t.policy().decide(f)
+		settlement = t.decide(f)
 	}
 
 	settlement.Attempts = t.op.Attempt()
@@ -81,11 +88,25 @@ func (t *deliveryTask) factsOf(result engine.MessageOutcome, rec *store.Record) 
 	return f
 }
 
+// decide adds the facts that depend on the message's age, and returns the settlement that the worker will carry out.
+func (t *deliveryTask) decide(f facts) queue.Settlement {
+	if f.outcome == engine.MessageRetry || f.outcome == engine.MessageOutcomeUnknown || f.outboxUnsent {
+		t.ReportFailure()
+		f.tooOldToWait = t.IsTooOldToWait()
+	}
+	if f.panicked {
+		now := t.route.engine.Now()
+		f.triedFor = min(now.Sub(f.record.CreatedAt), now.Sub(t.Message.EnqueuedAt))
+	}
+	return t.FitToRetention(t.policy().decide(f))
+}
+
 func (t *deliveryTask) policy() policy {
 	r := t.route
 	return policy{
 		backoff:                  r.backoff(),
 		maxAttempts:              r.engine.Rules().MaxAttempts,
+		queueSchedulesRetries:    t.c.queueSchedulesRetries(t.VisibilityTimeout()),
 		unknownBackoff:           r.tuning.UnknownBackoff,
 		maxUnknownBackoff:        r.tuning.MaxUnknownBackoff,
 		unknownTimeout:           r.cfg.UnknownTimeout,
@@ -93,6 +114,12 @@ func (t *deliveryTask) policy() policy {
 		visibilityTimeout:        t.VisibilityTimeout(),
 		jitter:                   retrypolicy.RandomJitter,
 	}
+}
+
+// queueSchedulesRetries reports whether a failed attempt waits for the visibility timeout, as in a plain loop. A team
+// whose work must wait for days has no other schedule, and a backoff of seconds would use up its deliveries.
+func (c *Consumer) queueSchedulesRetries(visibility time.Duration) bool {
+	return c.hasDefaultBackoff && retrypolicy.IsRetrySchedule(visibility)
 }
 
 func (r *route) backoff() retrypolicy.Backoff {
@@ -105,12 +132,17 @@ func (t *deliveryTask) beforeSettling(settlement queue.Settlement, rec *store.Re
 	if settlement.Disposition == queue.Acked && rec.HasUnsentMessages() {
 		settlement = t.sendOutbox(rec)
 	}
-	if settlement.Disposition != queue.Acked { // The dead letter and the log explain it from the record.
-		t.history = dlqmeta.HistoryOf(*rec)
-		t.storedReason = rec.Reason
-		t.leaseOwner = rec.Lease.Owner
+	if settlement.Disposition != queue.Acked {
+		t.rememberRecord(rec)
 	}
 	return settlement
+}
+
+// rememberRecord keeps what the dead letter and the log say about the record.
+func (t *deliveryTask) rememberRecord(rec *store.Record) {
+	t.history = dlqmeta.HistoryOf(*rec)
+	t.storedReason = rec.Reason
+	t.leaseOwner = rec.Lease.Owner
 }
 
 // enqueueLookup tells the reconciler of an unknown outcome, so that it need not find the record itself.

@@ -40,6 +40,8 @@
 // Always set [Message].SentAt. The worker rejects a message that is so old that its record may have expired. Without a
 // time it cannot, and a late duplicate runs again.
 //
+// If your broker deletes old messages, set [Message].EnqueuedAt and Retention, or one may expire between its retries.
+//
 // To dead-letter a message, copy it with the attributes of package deadletter. Delete the original only when the copy
 // is durable, or a crash in between would lose the message.
 //

@@ -62,6 +62,15 @@ type Message struct {
 	// [Settlement].Identity. A producer can forge it.
 	Identity string
 
+	// EnqueuedAt is when the message entered its present queue or topic. Unlike SentAt, it starts anew with a redrive.
+	EnqueuedAt time.Time
+	// Retention is how long after EnqueuedAt the broker deletes the message, or 0 if that is unknown or never. The
+	// worker ends its retries in time to dead-letter the message.
+	Retention time.Duration
+	// FailingSince repeats the [Settlement].FailingSince of the message's last nack. Only a source without a visibility
+	// timeout sets it.
+	FailingSince time.Time
+
 	// Revoked is closed when the delivery is no longer this worker's. The worker then cancels the handler, which can
 	// leave its outcome unknown, so prefer Reassigned. It may be nil.
 	Revoked <-chan struct{}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -24,6 +25,8 @@ type recordDelivery struct {
 	dueAt time.Time // not to be handed out before
 	// receiveCount counts deliveries by this worker: Kafka counts none.
 	receiveCount int
+	failingSince time.Time     // as its last nack has said
+	retention    time.Duration // of its present topic, set when it is handed out; 0 if unknown or unlimited
 }
 
 type deliveryState uint8
@@ -42,6 +45,7 @@ type recordCopy struct {
 	isControl  bool // It ends a transaction, and is no message.
 	size       int  // bytes counted against MaxBytes
 	timestamp  time.Time
+	enqueuedAt time.Time // the timestamp, or the time of the fetch if that is missing or in the future
 	key, value []byte
 	headers    []kgo.RecordHeader
 	forwarded  *forwardingHeaders // the Claimonce- headers of a retry or (former) dead letter; else nil
@@ -65,6 +69,7 @@ func newRecordData(r *kgo.Record) *recordCopy {
 	if r.Timestamp.UnixMilli() > 0 {
 		c.timestamp = r.Timestamp
 	}
+	c.enqueuedAt = optionaltime.Earliest(c.timestamp, time.Now())
 	memory := make(recordByteArena, 0, n)
 	c.key = memory.clone(r.Key)
 	c.value = memory.clone(r.Value)
@@ -129,6 +134,7 @@ func (r *recordDelivery) toMessage() *queue.Message {
 	memory := make(recordByteArena, 0, n)
 	m := &queue.Message{
 		ID: r.id(), Body: memory.clone(r.value), SentAt: r.sentAt(), ReceiveCount: r.receiveCount, Receipt: r,
+		EnqueuedAt: r.enqueuedAt, Retention: r.retention, FailingSince: r.failingSince,
 	}
 	m.SentAtSource = sentAtSource
 	m.Topic = r.originalTopic()

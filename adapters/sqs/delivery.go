@@ -195,6 +195,8 @@ func toQueueMessage(m *types.Message, d *delivery) *queue.Message {
 	sent := m.Attributes[string(types.MessageSystemAttributeNameSentTimestamp)]
 	if ms, err := strconv.ParseInt(sent, 10, 64); err == nil {
 		v.SentAt = time.UnixMilli(ms).UTC()
+		v.EnqueuedAt = v.SentAt
+		v.Retention = d.source.cachedRetention()
 	}
 	v.ReceiveCount, _ = strconv.Atoi(m.Attributes[string(types.MessageSystemAttributeNameApproximateReceiveCount)])
 	// Find the earliest time at which the message can have been sent, because the store may have forgotten the key of

@@ -110,20 +110,26 @@ func isErrorType[E error](err error) bool {
 	return ok
 }
 
+func isQueueMissing(err error) bool {
+	code := errorCode(err)
+	return code == "QueueDoesNotExist" || code == "NonExistentQueue"
+}
+
 // errorAdvice says how to fix an error, or returns "" if a retry may help.
 func errorAdvice(err error) string {
-	switch errorCode(err) {
-	case "QueueDoesNotExist", "NonExistentQueue":
+	if isQueueMissing(err) {
 		// SQS also says so to a caller without permission:
 		// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/troubleshooting-api-errors.html
 		return "the queue does not exist, or these credentials may not see it: " +
 			"check its URL, the account, the region and the permissions"
+	}
+	switch errorCode(err) {
 	case "InvalidAddress":
 		return "the queue's URL is not one of this region or endpoint"
 	case "AccessDenied", "AccessDeniedException":
 		return "access is denied: allow sqs:ReceiveMessage, sqs:DeleteMessage, " +
 			"sqs:ChangeMessageVisibility and sqs:GetQueueAttributes on the queue, " +
-			"and sqs:SendMessage, sqs:GetQueueAttributes and sqs:GetQueueUrl on the dead-letter queue"
+			"and sqs:SendMessage and sqs:GetQueueAttributes on the dead-letter queue"
 	case "InvalidClientTokenId", "UnrecognizedClientException",
 		"SignatureDoesNotMatch", "InvalidAccessKeyId", "InvalidSecurity",
 		"MissingAuthenticationToken", "MissingAuthenticationTokenException", "IncompleteSignature", "OptInRequired":

@@ -14,10 +14,21 @@ import (
 
 // requeueDelay is one delay for all of ds, so that no message returns before an earlier one of its group. It is zero
 // unless a message is running out of receives under the queue's maxReceiveCount. SQS counts each redelivery as a
-// receive, so quick requeues could dead-letter a message that has never run.
+// receive, so quick requeues could dead-letter a message that has never run. The retention of the oldest
+// message limits the delay.
 func (s *Source) requeueDelay(ds []*delivery) (delay time.Duration) {
 	for _, d := range ds {
 		delay = max(delay, s.receiveBudget(d).StopOrPauseDelay())
+	}
+	now := time.Now()
+	for _, d := range ds {
+		retention := retrypolicy.Retention{
+			Start: d.message.EnqueuedAt, Period: d.message.Retention, Visibility: s.cachedVisibility(),
+		}
+		if retention.IsEnding(now) {
+			return 0
+		}
+		delay = retention.Limit(delay, now)
 	}
 	return delay
 }

@@ -42,3 +42,19 @@ func TestLastPollOfAStopDeadLettersALastDeliveryWithItsKeyAndReason(t *testing.T
 		})
 	}
 }
+
+func TestStopDelaysNoMessageBeyondItsRetention(t *testing.T) {
+	withAttributes(t, map[string]string{"MessageRetentionPeriod": "60"}, func(t *testing.T, h *harness) {
+		h.setReceiveLimit(3) // The usual delay is then 25 s.
+		s := h.openChecked()
+		h.send("k")
+		elapse(50 * time.Second)
+		if _, err := s.Receive(t.Context(), 1); err != nil {
+			t.Fatal(err)
+		}
+		closed(t, s)
+		if m := h.server.Messages("work")[0]; m.VisibleAt.Sub(m.SentAt) > 54*time.Second {
+			t.Errorf("got a message that is visible at the age of %v, want 54s", m.VisibleAt.Sub(m.SentAt))
+		}
+	})
+}

@@ -62,12 +62,14 @@ func TestCheckOfAMissingDeadLetterQueue(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		err := h.open(adapter.Config{DeadLetterURL: h.dead + "-missing"}).Check(t.Context())
 		wantError(t, err, true, "dead-letter queue of work", "work-dead-missing", "does not exist")
-		// The redrive policy outlives its queue.
+		// The redrive policy outlives its queue. That looks like a queue that the role may not see, so it only warns.
 		if _, err := h.client.DeleteQueue(t.Context(), &sqs.DeleteQueueInput{QueueUrl: &h.dead}); err != nil {
 			t.Fatal(err)
 		}
-		wantError(t, h.open(adapter.Config{}).Check(t.Context()), true,
-			"dead-letter queue of work", "work-dead", "does not exist")
+		h.openChecked()
+		if got := h.log.String(); !strings.Contains(got, "WARN") || !strings.Contains(got, "does not exist") {
+			t.Errorf("got log %q, want a warning of the missing queue", got)
+		}
 	})
 }
 
@@ -153,7 +155,7 @@ func (h *harness) openAt(url string) *adapter.Source {
 func TestOPS03_CheckTellsWhatAnOperatorMustFix(t *testing.T) {
 	for code, want := range map[string]string{
 		"AccessDeniedException":          "allow sqs:ReceiveMessage",
-		"AccessDenied":                   "sqs:GetQueueUrl on the dead-letter queue",
+		"AccessDenied":                   "sqs:GetQueueAttributes on the dead-letter queue",
 		"InvalidClientTokenId":           "AWS_PROFILE",
 		"UnrecognizedClientException":    "AWS_PROFILE",
 		"SignatureDoesNotMatch":          "AWS_PROFILE",
@@ -251,10 +253,10 @@ func TestMaxRedeliveryIsTheLongerRetention(t *testing.T) {
 // copies run.
 func TestADeadLetterQueueThatMayNotBeRead(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		deny := awstest.FailBefore("GetQueueAttributes", http.StatusForbidden, "AccessDeniedException")
+		deny := awstest.FailBefore("", http.StatusForbidden, "AccessDeniedException")
 		deny.Match = func(c awstest.Call) bool { return bytes.Contains(c.Body, []byte("work-dead")) }
 		h.server.Inject(deny)
-		s := h.open(adapter.Config{})
+		s := h.openChecked()
 		if got, err := s.Describe().MaxRedeliveryAge(t.Context()); err != nil || got != 14*24*time.Hour {
 			t.Errorf("got %v, %v, want 14 days", got, err)
 		}

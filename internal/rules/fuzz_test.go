@@ -116,7 +116,7 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 		StepReliesOnKey: r.pick(3) == 0,
 		RunDeadline:     one(r, time.Time{}, time.Time{}, time.Time{}, noon, noon.Add(3*time.Hour)),
 	}
-	switch r.pick(14) {
+	switch r.pick(15) {
 	case 0, 1, 2:
 		return claim
 	case 3:
@@ -137,6 +137,8 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 			Delay: one(r, 0, time.Minute, 1<<62), StepOutcomes: ends, GivesUp: len(rec.Steps)%2 == rec.Retry.Attempt%2,
 			Claim: one(r, nil, &claim), ExpectedRevision: one(r, "", rec.Revision, "other"),
 		}
+	case 14:
+		return rules.Exhaust{}
 	case 12:
 		return rules.MarkOutboxSent{Owner: owner, Indexes: one(r, nil, nil, []int{0}, []int{7})}
 	case 9:

@@ -52,3 +52,24 @@ func TestRecordOutlivesTheLongestKeyTTL(t *testing.T) {
 		}
 	}
 }
+
+func TestExhaustChangesOnlyARecordThatWaitsForARetry(t *testing.T) {
+	t.Parallel()
+	limits := startState{}.rules()
+	exhaust := rules.Exhaust{MessageID: "m"}
+	waiting := retryable()
+	waiting.Doubt, waiting.ReasonCode = store.DoubtOpen, store.ReasonCrashed
+	next := limits.Apply(&waiting, exhaust, noon).Next
+	if next.Attention.Reasons != store.AttentionExhausted || next.Retry.ExhaustedMessageID != "m" ||
+		next.Doubt != waiting.Doubt || next.ReasonCode != waiting.ReasonCode {
+		t.Errorf("got %+v, want it exhausted by the message m, with all that it knew", next)
+	}
+	ofRoute := retryable()
+	ofRoute.Role = store.RoleAccept
+	claimed := limits.Apply(&store.Record{Key: key}, rules.Claim{Owner: "own"}, noon).Next
+	for _, rec := range []store.Record{{}, *next, ofRoute, *claimed, unknown(store.NoRerun), completed()} {
+		if d := limits.Apply(&rec, exhaust, noon); d.Write {
+			t.Errorf("got a write for %+v, want none", rec)
+		}
+	}
+}

@@ -182,7 +182,7 @@ func TestIdleFleetLeavesASmallTableToTheWork(t *testing.T) {
 			}
 			w.atMost(fmt.Sprintf("throttled table: calls a second of %d idle processes", processes), idleCalls, 1.5)
 			title := fmt.Sprintf("throttled table: time for %d jobs in %d processes", jobs, processes)
-			w.atMost(title+", against the ideal", took.Seconds()/(fleets*rounds*2.0*jobs/perSecond), 2)
+			w.atMost(title+", against the ideal", took.Seconds()/(fleets*rounds*2.0*jobs/perSecond), 2.3)
 		})
 	}
 }

@@ -32,7 +32,7 @@ func TestFIFOMessagesKeepTheirOwnReceives(t *testing.T) {
 		var loop float64
 		withHarness(t, s, func(w *harness) {
 			w.addFlakyJobs(200)
-			w.startPlainLoop(w.callProvider)
+			w.startPlainLoop(16, w.callProvider)
 			w.awaitEmptyQueue()
 			loop = float64(w.deadLetters())
 			w.note(title+" of a plain loop", loop)

@@ -14,7 +14,6 @@ import (
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -35,11 +34,11 @@ func ordinaryQueue(maxReceives int) harnessConfig {
 // A jobHandler is what [consumer.Call] takes.
 type jobHandler = func(ctx context.Context, key string, j job) (string, error)
 
-// startPlainLoop starts 16 goroutines that each receive one message at a time.
+// startPlainLoop starts n goroutines that each receive one message at a time.
 // They delete it after a success, and otherwise leave it alone.
-func (h *harness) startPlainLoop(handle jobHandler) {
+func (h *harness) startPlainLoop(n int, handle jobHandler) {
 	in := &awssqs.ReceiveMessageInput{QueueUrl: &h.url, WaitTimeSeconds: 20}
-	for range 16 {
+	for range n {
 		h.running.Go(func() {
 			for {
 				out, err := h.queues.ReceiveMessage(h.ctx, in)
@@ -146,7 +145,7 @@ func TestRetriesOutlastAnOutageOnAnOrdinaryQueue(t *testing.T) {
 		c.heavy = true
 		inCase(t, title+", plain loop", c.harnessConfig, func(w *harness) {
 			bank := w.bankDownUntil(c.lasts)
-			w.startPlainLoop(bank.refund)
+			w.startPlainLoop(16, bank.refund)
 			bank.sendRefunds()
 			w.awaitEmptyQueue()
 			w.note("dead letters of 20", float64(w.deadLetters()))
@@ -167,11 +166,7 @@ func TestJobWithoutADeadLetterQueueOutlastsAnOutageOfEightHours(t *testing.T) {
 				}
 				return nil
 			}
-			send := func(ctx context.Context, j job) error {
-				_, err := w.callProvider(ctx, "", j)
-				return err
-			}
-			cfg := consumer.Config{Handler: consumer.Job(send), Recovery: dedupe.AtLeastOnce()}
+			cfg := w.plainJob()
 			w.add(jobs, payment, "mail")
 			switch platform {
 			case "worker":
@@ -179,7 +174,7 @@ func TestJobWithoutADeadLetterQueueOutlastsAnOutageOfEightHours(t *testing.T) {
 			case "Lambda":
 				w.invokeUntilEmpty(cfg, lasts+time.Hour)
 			default:
-				w.startPlainLoop(w.callProvider)
+				w.startPlainLoop(16, w.callProvider)
 			}
 			last := w.paidAt("mail", jobs, lasts+time.Hour)
 			w.atMost("minutes for the backlog", (last - lasts).Minutes(), 12)
@@ -245,7 +240,7 @@ func TestHealthyWorkPassesAFloodOfPoison(t *testing.T) {
 	inCase(t, title+", plain loop", s, func(w *harness) {
 		w.failKind("poison")
 		w.add(5000, payment, "poison")
-		w.startPlainLoop(w.callProvider)
+		w.startPlainLoop(16, w.callProvider)
 		w.note("longest wait, s", longestWait(w).Seconds())
 	})
 }
@@ -281,7 +276,7 @@ func TestDeadLettersHaveAReasonDespiteDeploys(t *testing.T) {
 		w.atMost("dead letters without a key or a reason", float64(w.silentDeadLetters()), 0)
 	})
 	inCase(t, title+", plain loop", s, func(w *harness) {
-		w.startPlainLoop(w.bankDownUntil(never).refund)
+		w.startPlainLoop(16, w.bankDownUntil(never).refund)
 		w.feed(arrivals(n, n/lasts.Seconds(), about(payment)))
 		w.awaitEmptyQueue()
 		w.note("dead letters without a key or a reason", float64(w.silentDeadLetters()))

@@ -40,6 +40,7 @@ func TestHealthyTenantPassesAtTheParkedLimit(t *testing.T) {
 		every  time.Duration
 	}{
 		{"2,400 unavailable messages, SQS", harnessConfig{}, 2400, 0, 0},
+		{"2,400 unavailable messages, SQS, 3 receives", harnessConfig{maxReceives: 3}, 2400, 0, 0},
 		{"2,400 unavailable messages, Kafka", harnessConfig{kafka: true}, 2400, 0, 0},
 		{"2,400 unavailable messages, Kafka with a retry topic", retries, 2400, 0, 0},
 		{"1,900 unavailable messages, Kafka with a retry topic", retries, 1900, 0, 0},

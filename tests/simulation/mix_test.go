@@ -282,14 +282,16 @@ func (m *mix) badInAll() (n int) {
 	return n
 }
 
-// payOut has two steps, so that an outage of the bank leaves it partially completed.
+// payOut usually has two steps, so that an outage of the bank leaves it partially completed.
 func (m *mix) payOut(ctx context.Context, op *dedupe.Operation, p *member, o *mixPayout) (string, error) {
-	_, err := dedupe.Step(ctx, op, "reserve", func(context.Context, string) (string, error) {
-		m.locked(func() { m.checkMaxPartialLocked(p) })
-		return "hold", nil
-	})
-	if err != nil {
-		return "", err
+	if !m.oneStep {
+		_, err := dedupe.Step(ctx, op, "reserve", func(context.Context, string) (string, error) {
+			m.locked(func() { m.checkMaxPartialLocked(p) })
+			return "hold", nil
+		})
+		if err != nil {
+			return "", err
+		}
 	}
 	return dedupe.Step(ctx, op, "transfer", func(ctx context.Context, key string) (string, error) {
 		if takes, fails := m.bankFails(p, o, op.Attempt(), key); fails {
@@ -334,7 +336,9 @@ func (m *mix) bankUnavailable(p *member, o *mixPayout) bool {
 	c.unavailable = true
 	o.lastUnavailable = now
 	o.notBefore = now.Add(c.takes + c.retryAfter)
-	p.partial[o] = true
+	if !m.oneStep {
+		p.partial[o] = true
+	}
 	return true
 }
 

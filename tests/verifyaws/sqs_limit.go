@@ -106,7 +106,7 @@ func checkAllowedCharacters(ctx context.Context, w *awsEnv) error {
 }
 
 // checkQueueURLFromARN: the last two of the ARN's six parts are the account and the name, which lead back to the URL.
-// On AWS the URL's host names the region.
+// On AWS the URL's host names the region. Two queues of an account and a region differ only in the name.
 func checkQueueURLFromARN(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -130,6 +130,13 @@ func checkQueueURLFromARN(ctx context.Context, w *awsEnv) error {
 	}
 	if host := "https://sqs." + region + ".amazonaws.com"; w.aws && !strings.HasPrefix(url, host) {
 		return factDisprovedf("the URL %q does not begin with %s", url, host)
+	}
+	other, err := w.newQueue(ctx)
+	if err != nil {
+		return err
+	}
+	if strings.TrimSuffix(url, q.name)+other.name != other.url {
+		return factDisprovedf("the URLs %q and %q differ in more than their names", url, other.url)
 	}
 	return nil
 }

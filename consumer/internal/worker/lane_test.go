@@ -396,7 +396,9 @@ func TestFailedDeadLetterAndItsGroup(t *testing.T) {
 				h.Queue.Send(append([]queue.Message{inGroup("g", message("", `{}`))}, grouped("g", "b", "c")...)...)
 				w := h.StartWorker()
 				elapse(time.Minute)
-				if got, want := h.RunCount("b") == 1 && h.RunCount("c") == 1, c.after == time.Minute; got != want {
+				// If the queue has a redrive policy, that moves a denied dead letter, and the group need not wait.
+				want := c.after == time.Minute || h.Queue.Shared && errors.Is(c.err, queue.ErrMisconfigured)
+				if got := h.RunCount("b") == 1 && h.RunCount("c") == 1; got != want {
 					t.Errorf("after a minute the rest of the group has run: %v, want %v", got, want)
 				}
 				elapse(c.after)
@@ -407,4 +409,14 @@ func TestFailedDeadLetterAndItsGroup(t *testing.T) {
 			})
 		})
 	}
+}
+
+// If the group went back with its head each second, the queue would dead-letter all of it.
+func TestGroupGoesOnBehindADeniedDeadLetter(t *testing.T) {
+	onSharedQueue(t, func(_ *testing.T, h *harness) {
+		h.Queue.Faults.DeadLetter = func(*queue.Message) error { return queue.ErrMisconfigured }
+		h.Queue.Send(inGroup("g", message("", `{}`)), inGroup("g", message("b", `{}`)))
+		h.RunWorkerFor(time.Second / 2)
+		h.WantRuns("b", 1)
+	})
 }

@@ -32,7 +32,7 @@ type Task interface {
 	// Recover says how the delivery ends after Run has panicked or ended its goroutine.
 	Recover(panicErr error) queue.Settlement
 	// AnnotateSettlement fills in what the source is told about a nack or dead letter,
-	// whether Run or the worker decided on it.
+	// whether Run or the worker decided on it. For a dead letter it may call the store, briefly.
 	AnnotateSettlement(queue.Settlement) queue.Settlement
 	// OnSettled is the last call. It reports how the delivery really ended, and any error of the source.
 	OnSettled(ctx context.Context, how queue.Settlement, err error)

@@ -92,7 +92,8 @@ func (h *harness) wantDeliveries(most int) {
 	}
 }
 
-func TestThreeHoursOfOutageWithAFullParkedPoolNeedFiveDeliveries(t *testing.T) {
+// The worker keeps receiving, in case healthy work comes. So only the messages that fit into the pool outlast the outage.
+func TestLongOutageWithAFullParkedPoolDeadLettersOnlyTheOverflow(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for name, tenant := range map[string]consumer.TenantSource{
 		"no tenants": {}, "one": consumer.TenantAttribute("Tenant"),
@@ -112,8 +113,10 @@ func TestThreeHoursOfOutageWithAFullParkedPoolNeedFiveDeliveries(t *testing.T) {
 				if paid, unavailable := o.PaidAndFailedCounts(); paid == 0 || unavailable > 1600 || held > 16+32 {
 					t.Errorf("%d paid after %d failed calls, and %d were held", paid, unavailable, held)
 				}
-				elapse(5 * time.Minute)
-				h.WantQueueEmpty()
+				elapse(time.Hour)
+				if paid, _ := o.PaidAndFailedCounts(); paid < 32 || paid+len(h.Queue.DeadLetters()) != 100 {
+					t.Errorf("got %d paid and %d dead letters of 100", paid, len(h.Queue.DeadLetters()))
+				}
 				h.wantDeliveries(5)
 			})
 		})

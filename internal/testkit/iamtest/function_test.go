@@ -136,7 +136,7 @@ func TestCallsOfAFunction(t *testing.T) {
 			}
 		}
 		want("a cold start with a refund", "1 DeleteMessageBatch;1 DescribeTable;1 DescribeTimeToLive;"+
-			"2 GetQueueAttributes;1 GetQueueUrl;3 PutItem;", f.deliver("plain-1"))
+			"2 GetQueueAttributes;3 PutItem;", f.deliver("plain-1"))
 		want("a refund", "1 DeleteMessageBatch;3 PutItem;", f.deliver("plain-2"))
 		want("a duplicate", "1 DeleteMessageBatch;1 PutItem;", f.deliver("plain-2"))
 		want("a scheduled run with a scan", "1 DescribeTable;1 GetItem;2 PutItem;32 Query;256 Scan;", f.reconcile())

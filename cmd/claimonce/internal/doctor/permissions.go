@@ -94,5 +94,5 @@ func (c *checker) checkSQSPermissions(ctx context.Context, url, deadURL string) 
 	_, err = c.Worker.SQS.SendMessage(ctx, &awssqs.SendMessageInput{
 		QueueUrl: &deadURL, MessageBody: aws.String("\x01"), DelaySeconds: 901,
 	})
-	c.reportIfDenied(err, true, "its dead-letter queue", "a worker cannot send dead letters")
+	c.reportIfDenied(err, true, "its dead-letter queue", "SQS must move each dead letter, which then has no reason")
 }

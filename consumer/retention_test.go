@@ -1,0 +1,141 @@
+package consumer_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
+	"github.com/claimonce/claimonce/store"
+)
+
+// aged returns a message of a queue that keeps it for 100 minutes.
+func aged(key string, age time.Duration) queue.Message {
+	m := message(key, `{}`)
+	m.EnqueuedAt, m.Retention = time.Now().Add(-age), 100*time.Minute
+	return m
+}
+
+func TestFailingMessageIsDeadLetteredInTheLastTenthOfItsRetention(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		recovery dedupe.Recovery
+		err      error
+		reason   string
+	}{
+		"delayed": {dedupe.SameKey(time.Hour), dedupe.RetryAfter(errPlain, time.Hour), deadletter.RetentionEnding},
+		"held":    {dedupe.SameKey(time.Hour), dedupe.Unavailable(errPlain), deadletter.RetentionEnding},
+		"unknown": {dedupe.AtMostOnce(), errPlain, deadletter.OutcomeUnknown},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withReceiveLimit(t, 100, func(t *testing.T, h *harness) {
+				h.Config.Recovery = c.recovery
+				h.Handle = workertest.SingleStepHandler(workertest.HandlerFailingWith(c.err))
+				h.Queue.Send(aged("k", 85*time.Minute))
+				defer h.StartWorker().Stop()
+				if elapse(5*time.Minute - time.Second); len(h.Queue.DeadLetters()) > 0 {
+					t.Error("got a dead letter before the last tenth")
+				}
+				elapse(2 * time.Second)
+				h.wantListedDeadLetter(c.reason)
+			})
+		})
+	}
+}
+
+func TestHoldEndsAtHalfOfTheRetention(t *testing.T) {
+	t.Parallel()
+	withReceiveLimit(t, 3, func(t *testing.T, h *harness) {
+		h.Handle = workertest.HandlerFailingWith(dedupe.Unavailable(errPlain))
+		m := aged("k", 45*time.Minute)
+		h.Queue.Send(m)
+		h.RunWorkerFor(7 * time.Minute)
+		h.wantListedDeadLetter(deadletter.Exhausted)
+		got := h.Queue.EntryByID("m-k").ReceiveTimes
+		if len(got) != 3 || got[1].Sub(m.EnqueuedAt).Round(time.Second) != 50*time.Minute ||
+			got[2].Sub(got[1]).Round(time.Second) != h.Queue.Visibility {
+			t.Errorf("got the deliveries %v, want one at half, and one a visibility timeout later", got)
+		}
+	})
+}
+
+func TestOldBacklogRunsAndIsNotGivenUp(t *testing.T) {
+	t.Parallel()
+	withReceiveLimit(t, 5, func(_ *testing.T, h *harness) {
+		h.SetJobHandler(func(ctx context.Context, o order) error {
+			if o.Amount == 0 || h.RunCount("k") > 1 {
+				return nil
+			}
+			return h.orGiveUp(ctx, errLocked)
+		})
+		failsOnce := aged("k", 99*time.Minute)
+		failsOnce.Body = []byte(`{"amount":1}`)
+		h.Queue.Send(failsOnce, aged("healthy", 99*time.Minute))
+		defer h.StartWorker().Stop()
+		elapse(time.Second)
+		h.WantState("healthy", store.StateCompleted)
+		h.WantDeadLetter("m-k", deadletter.RetentionEnding)
+		h.wantNotices(0)
+		h.Queue.Redrive()
+		elapse(time.Second)
+		h.WantState("k", store.StateCompleted)
+	})
+}
+
+// The returns must not run the handler, or the last of them would give the job up.
+func TestDeniedDeadLetterReturnsEachSecondWithoutARun(t *testing.T) {
+	t.Parallel()
+	withReceiveLimit(t, 3, func(t *testing.T, h *harness) {
+		log := h.logged()
+		h.Queue.Faults.DeadLetter = func(*queue.Message) error { return queue.ErrMisconfigured }
+		h.Handle = workertest.HandlerFailingWith(errPlain)
+		h.Queue.Send(aged("k", 91*time.Minute))
+		h.RunWorkerFor(2500 * time.Millisecond)
+		h.WantRuns("k", 1)
+		wantLines(t, log, "could not be dead-lettered; the queue will move it", 1)
+		wantLines(t, log, "could not be dead-lettered; it will come back", 0)
+	})
+}
+
+func TestHeldMessageIsDeadLetteredInTimeWhileTheStoreIsDown(t *testing.T) {
+	t.Parallel()
+	withReceiveLimit(t, 5, func(_ *testing.T, h *harness) {
+		defer h.StartWorker().Stop()
+		elapse(time.Second)
+		h.Store.FailAllCalls(errPlain)
+		h.Queue.Send(aged("k", 85*time.Minute))
+		elapse(6 * time.Minute)
+		h.WantDeadLetter("m-k", deadletter.RetentionEnding)
+	})
+}
+
+func TestRateLimitedMessageWaitsUntilItsLastMinutes(t *testing.T) {
+	t.Parallel()
+	withReceiveLimit(t, 100, func(t *testing.T, h *harness) {
+		h.Config.TenantLimiter = exhaustedLimiter{}
+		h.Queue.Send(aged("k", 91*time.Minute))
+		defer h.StartWorker().Stop()
+		if elapse(3 * time.Minute); len(h.Queue.DeadLetters()) > 0 {
+			t.Error("got a dead letter of healthy work that still has time")
+		}
+		elapse(2 * time.Minute)
+		h.WantDeadLetter("m-k", deadletter.RetentionEnding)
+	})
+}
+
+func TestMaxPartialHoldsInTheSecondHalfOfTheRetention(t *testing.T) {
+	t.Parallel()
+	withReceiveLimit(t, 100, func(_ *testing.T, h *harness) {
+		h.Config.MaxPartial, h.Config.Workers = 1, 1
+		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			_, _ = dedupe.Step(ctx, op, "hold", func(context.Context, string) (string, error) { return "id", nil })
+			return "", dedupe.Unavailable(errPlain)
+		}
+		h.Queue.Send(aged("k", time.Hour), aged("next", time.Hour))
+		h.RunWorkerFor(5 * time.Minute)
+		h.WantRuns("next", 0)
+	})
+}

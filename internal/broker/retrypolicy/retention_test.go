@@ -1,0 +1,55 @@
+package retrypolicy_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
+)
+
+func TestRetentionLimitsAWaitOfTwelveHours(t *testing.T) {
+	t.Parallel()
+	const minute, hour, healthy = time.Minute, time.Hour, -1
+	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	for name, c := range map[string]struct {
+		period, visibility, age, failedAtAge time.Duration
+
+		want   time.Duration
+		ending bool
+	}{
+		"no retention":                     {0, minute, 99 * hour, 0, 12 * hour, false},
+		"a long retention":                 {96 * hour, minute, hour, 0, 12 * hour, false},
+		"until half":                       {20 * hour, minute, hour, 0, 9 * hour, false},
+		"never sooner than a plain loop":   {20 * hour, 3 * hour, 9 * hour, 0, 3 * hour, false},
+		"the second half":                  {20 * hour, minute, 11 * hour, 0, minute, false},
+		"a last try":                       {20 * hour, 3 * hour, 17 * hour, 0, hour, false},
+		"failing in the last tenth":        {20 * hour, minute, 18 * hour, 0, minute, true},
+		"healthy in the last tenth":        {20 * hour, 3 * hour, 18 * hour, healthy, 90 * minute, false},
+		"healthy in the last 30 minutes":   {20 * hour, minute, 19*hour + 30*minute, healthy, minute, true},
+		"healthy before a short end":       {20 * minute, hour, 18 * minute, healthy, minute, false},
+		"a log, until half":                {6 * hour, 0, hour, 0, 2 * hour, false},
+		"a log, at half":                   {6 * hour, 0, 3 * hour, 0, 3 * hour, true},
+		"a log, backdated":                 {6 * hour, 0, 99 * hour, 99 * hour, 15 * minute, false},
+		"a log, only waiting for its turn": {6 * hour, 0, 99 * hour, healthy, 12 * hour, false},
+	} {
+		r := retrypolicy.Retention{Start: start, Period: c.period, Visibility: c.visibility}
+		if c.failedAtAge != healthy {
+			r.FailingSince = start.Add(c.failedAtAge)
+		}
+		now := start.Add(c.age)
+		if got, ending := r.Limit(12*hour, now), r.IsEnding(now); got != c.want || ending != c.ending {
+			t.Errorf("%s: got %v and ending %t, want %v and %t", name, got, ending, c.want, c.ending)
+		}
+	}
+}
+
+func TestDeniedDeadLetterReturnsAtOnceIfTimeIsShort(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	r := retrypolicy.Retention{Start: now, Period: time.Minute, Visibility: time.Minute}
+	for limit, want := range map[int]time.Duration{5: time.Second, 100: 0} {
+		if got := r.DelayUntilMoved(retrypolicy.ReceiveBudget{Used: 1, Limit: limit}, now); got != want {
+			t.Errorf("limit %d: got %v, want %v", limit, got, want)
+		}
+	}
+}
