@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 // At the limit, each handler that a group can use is always busy with a job and its two writes.
@@ -39,17 +40,38 @@ func TestBacklogKeepsHandlersBusy(t *testing.T) {
 			w.send(jobs...)
 			w.start(1, consumer.Config{Workers: c.workers})
 			w.await(c.n)
-			w.atLeast("speed against the limit: "+c.name, w.busy()/float64(min(c.groups, c.workers)), c.target)
+			w.atLeast("speed against the limit: "+c.name, w.busy(call)/float64(min(c.groups, c.workers)), c.target)
+		})
+	}
+}
+
+// On AWS, SQS is slower than DynamoDB. Receives and acks must then overlap with many quick jobs.
+func TestEmptyHandlersReachTheLimitOfTheirTwoWrites(t *testing.T) {
+	t.Parallel()
+	const sqsCall, write = 20 * time.Millisecond, 5 * time.Millisecond
+	for _, workers := range []int{16, 64} {
+		withHarness(t, harnessConfig{heavy: workers > 16}, func(w *harness) {
+			n := 200 * workers
+			w.add(n, 0, "")
+			w.undelay()
+			ofSQS := awstest.Delay("", sqsCall/2, sqsCall/2)
+			ofSQS.Match = func(c awstest.Call) bool { return c.Service == "sqs" }
+			w.server.Inject(ofSQS)
+			w.server.Inject(awstest.Delay("", write/2, write/2))
+			w.start(1, consumer.Config{Workers: workers})
+			w.await(n)
+			title := fmt.Sprintf("speed against the limit: SQS 20 ms, DynamoDB 5 ms, no work, %d workers", workers)
+			w.atLeast(title, w.busy(write)/float64(workers), 0.95)
 		})
 	}
 }
 
 // busy returns the average number of busy handlers. It leaves out the start and the end of the backlog.
-func (h *harness) busy() float64 {
+func (h *harness) busy(write time.Duration) float64 {
 	middle := h.runs[len(h.runs)*2/10 : len(h.runs)*7/10+1]
 	var needed time.Duration
 	for _, r := range middle[1:] {
-		needed += r.Work + 2*call
+		needed += r.Work + 2*write
 	}
 	return needed.Seconds() / middle[len(middle)-1].ended.Sub(middle[0].ended).Seconds()
 }
@@ -131,7 +153,7 @@ func TestKafkaBacklogKeepsHandlersBusy(t *testing.T) {
 		w.send(jobs...)
 		w.start(1, consumer.Config{Workers: 64})
 		w.await(len(jobs))
-		w.atLeast("speed against the limit: Kafka, 200 keys of 10, 64 workers", w.busy()/64, 0.98)
+		w.atLeast("speed against the limit: Kafka, 200 keys of 10, 64 workers", w.busy(call)/64, 0.98)
 	})
 }
 

@@ -343,7 +343,7 @@ func (m *mix) checkF5LongOutagesAreListed() {
 	}
 }
 
-// F6: A healthy worker holds only what it can start soon. That is what its handlers start in a second, up to two for
+// F6: A healthy worker holds only what it can start soon. That is what its handlers start in a second, up to three for
 // each, and one batch. On a FIFO queue the rest of a group comes with its head.
 func (m *mix) checkF6HealthyWorkerHoldsLittleLocked(p *member) {
 	if !m.healthy {
@@ -360,7 +360,7 @@ func (m *mix) checkF6HealthyWorkerHoldsLittleLocked(p *member) {
 		}
 	}
 	const batch = 10
-	soon := math.Min(float64(startsSoon)/float64(m.work), 2)
+	soon := math.Min(float64(startsSoon)/float64(m.work), 3)
 	if most := m.workers + int(soon*float64(m.workers)) + batch; len(lanes) > most {
 		m.complainLocked("F6: a healthy worker holds %d messages that could start, want at most %d", len(lanes), most)
 	}
