@@ -17,7 +17,9 @@ func TestLastPollOfAStopDeadLettersALastDeliveryWithItsKeyAndReason(t *testing.T
 			s := h.openChecked()
 			h.setReceiveLimit(limit)
 			elapse(2 * time.Minute)
-			s.Describe().InheritIdentity(func(m *queue.Message) string { return `{"key":"` + string(m.Body) + `"}` })
+			s.Describe().Inherit(queue.ConsumerSettings{
+				IdentityOf: func(m *queue.Message) string { return `{"key":"` + string(m.Body) + `"}` },
+			})
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			if got, _ := s.Receive(ctx, 1); len(got) > 0 {

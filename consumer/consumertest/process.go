@@ -141,7 +141,7 @@ type settlementRecordingStub struct {
 func (s settlementRecordingStub) Describe() queue.Capabilities {
 	return queue.Capabilities{
 		Name: "consumertest", UniqueIDs: true,
-		InheritKeyAttributes: func(names []string) { *s.keyAttributes = names },
+		Inherit: func(c queue.ConsumerSettings) { *s.keyAttributes = c.KeyAttributes },
 	}
 }
 

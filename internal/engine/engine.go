@@ -23,7 +23,7 @@ import (
 // Invariants:
 //   - Every write of an engine is a decision of the rules, and goes through [Engine.casLoop].
 //   - An engine remembers no record. So any number of engines, in any number of processes, can share a store.
-//   - cfg never changes. The With methods return copies, which share the pointers at the end.
+//   - cfg never changes. WithRecovery and ForRoute return copies, which share the pointers at the end.
 type Engine struct {
 	store     store.Store
 	clockSkew func() (time.Duration, bool) // the store's ClockSkew, or nil
@@ -44,7 +44,7 @@ type Config struct {
 
 	Recovery       RecoveryPolicy // zero in an engine that cannot claim: see [Engine.WithRecovery]
 	ReconcileGroup string         // stored with each claim, so that other services' reconcilers skip the record
-	CallOperation  string         // the operation whose handler is a Call, or "": see [Engine.WithSingleStepOperation]
+	CallOperation  string         // the operation whose handler is a Call, or "": see [Route]
 	Transactional  bool
 	Fingerprint    fingerprint.Config
 	MaxResultBytes int
@@ -107,23 +107,26 @@ func (eng *Engine) SetUnlimitedJobAttempts(unlimited bool) { eng.unlimitedJobs.S
 // Timeouts returns the waits and timeouts that were derived from the lease.
 func (eng *Engine) Timeouts() Timeouts { return eng.cfg.Timeouts }
 
-// WithTimeouts returns a copy of the engine with other waits and timeouts.
-func (eng *Engine) WithTimeouts(v Timeouts) *Engine {
-	tuned := *eng
-	tuned.cfg.Timeouts = v
-	return &tuned
+// A Route is what a consumer's engine must know of one operation.
+type Route struct {
+	Recovery     RecoveryPolicy
+	DrainTimeout time.Duration // A stop must not wait for a lookup longer than for the handlers.
+	// CallOperation names the operation if its handler is a consumer.Call: one request to a provider, and nothing after
+	// it. If a lookup finds that request, nothing is left to run, so the reconciler can complete the record at once.
+	// That a Call has claimed the record is not enough, because a deploy may since have added work to the handler.
+	CallOperation string
 }
 
-// WithSingleStepOperation returns a copy of the engine that knows that an operation's handler is a consumer.Call: one
-// request to a provider, and nothing after it. "" names no operation.
-//
-// If a lookup finds that request at the provider after a crash, nothing is left to run, so the reconciler can complete
-// the record at once. It does so only for records with this operation name. That a Call has claimed the record is not
-// enough, because a deploy may since have added work to the handler.
-func (eng *Engine) WithSingleStepOperation(operation string) *Engine {
-	other := *eng
-	other.cfg.CallOperation = operation
-	return &other
+// ForRoute is [Engine.WithRecovery] for a consumer.
+func (eng *Engine) ForRoute(r Route) (*Engine, error) {
+	with, err := eng.WithRecovery(r.Recovery)
+	if err != nil {
+		return nil, err
+	}
+	with.cfg.CallOperation = r.CallOperation
+	with.cfg.OutcomeTimeout = with.cfg.StopTimeout
+	with.cfg.LookupDrainTimeout = min(with.cfg.LookupDrainTimeout, r.DrainTimeout)
+	return with, nil
 }
 
 // Store returns the store, for its capabilities and its transactions.

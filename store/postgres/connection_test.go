@@ -8,7 +8,6 @@ import (
 	"errors"
 	"io"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -209,8 +208,8 @@ func TestRelayFollowsASwitchoverToTheStandby(t *testing.T) {
 	pair, sent := pooltest.NewReplicaPair(t), 0
 	cfg := dedupe.Config{Sender: outbox.SendFunc(func(context.Context, store.OutboxBatch) error { sent++; return nil })}
 	b := process(t, bankOn(t, pooltest.Connect(t, pair.MultiHostURL)).pool, dedupe.AtLeastOnce(), cfg)
-	eager := dedupetest.EngineOf(b.client).WithTimeouts(engine.Timeouts{RelayInterval: 1}.WithDefaults(time.Minute))
-	relay, err := outbox.NewRelay(engine.WrapOpaque[dedupe.Client](eager), key.Operation)
+	eager := dedupetest.WithRelayInterval(b.client, 1)
+	relay, err := outbox.NewRelay(eager, key.Operation)
 	wantErr(t, err, nil)
 	wantErr(t, relay.RunOnce(t.Context()), nil)
 

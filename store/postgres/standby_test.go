@@ -172,8 +172,8 @@ func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
 	}
 	b.pool.Reset()
 	stop = pair.ExecRepeatedly(pooltest.CancelSyncWaitsSQL)
-	eager := dedupetest.EngineOf(b.client).WithTimeouts(engine.Timeouts{RelayInterval: 1}.WithDefaults(time.Minute))
-	relay, err := outbox.NewRelay(engine.WrapOpaque[dedupe.Client](eager), key.Operation)
+	eager := dedupetest.WithRelayInterval(b.client, 1)
+	relay, err := outbox.NewRelay(eager, key.Operation)
 	wantErr(t, err, nil)
 	if flushErr, passErr := outbox.Flush(t.Context(), b.client, key), relay.RunOnce(t.Context()); sent != 0 {
 		t.Errorf("got %d messages and the errors %v and %v, want no message", sent, flushErr, passErr)

@@ -32,7 +32,7 @@ const (
 type shutdownSignals struct {
 	stopCtx  context.Context // When it ends, nothing new starts.
 	workCtx  context.Context // When it ends, handlers should return.
-	graceCtx context.Context // When it ends, tasks give up recording outcomes.
+	graceCtx context.Context // When it ends, a batch gives up sending outbox messages.
 	abandon  chan struct{}   // When it is closed, the worker no longer waits for handlers.
 
 	stopped     <-chan struct{} // stopCtx.Done()

@@ -20,8 +20,8 @@ func SetTarget(late, target *slog.Logger) {
 	}
 }
 
-// TargetSetter returns a function that calls [SetTarget] on late. An adapter offers it as InheritLogger in its
-// capabilities, and the consumer calls it with its own logger.
+// TargetSetter returns a function that calls [SetTarget] on late. A store or a sender offers it as InheritLogger in
+// its capabilities, and the consumer calls it with its own logger.
 func TargetSetter(late *slog.Logger) func(*slog.Logger) {
 	return func(target *slog.Logger) { SetTarget(late, target) }
 }

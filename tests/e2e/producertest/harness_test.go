@@ -12,7 +12,6 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/store"
@@ -65,8 +64,8 @@ func (db database) want(t *testing.T, b *broker, rows, messages int) {
 
 func newRelay(t *testing.T, client *dedupe.Client, every time.Duration) *outbox.Relay {
 	t.Helper()
-	tuned := dedupetest.EngineOf(client).WithTimeouts(engine.Timeouts{RelayInterval: every}.WithDefaults(time.Minute))
-	r, err := outbox.NewRelay(engine.WrapOpaque[dedupe.Client](tuned), key.Operation)
+	tuned := dedupetest.WithRelayInterval(client, every)
+	r, err := outbox.NewRelay(tuned, key.Operation)
 	wantErr(t, err, nil)
 	return r
 }

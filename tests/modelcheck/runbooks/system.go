@@ -60,12 +60,13 @@ func newModel(w Scenario, tools TriageClientWrapper) *model {
 	m.client = &triage.Client{Dedupe: client, AuditSink: discardAudit{}}
 	m.wrappedClient = tools(m.client)
 
-	m.worker = must(engine.FromClient(client).WithRecovery(engine.RecoveryPolicyOf(m.recovery())))
+	route := engine.Route{Recovery: engine.RecoveryPolicyOf(m.recovery()), DrainTimeout: time.Minute}
 	// A consumer.Call is one step (a request to the provider) with nothing after it. So a lookup that finds its
 	// payment may complete the record without another run.
 	if w.Handler == Call {
-		m.worker = m.worker.WithSingleStepOperation(operation)
+		route.CallOperation = operation
 	}
+	m.worker = must(engine.FromClient(client).ForRoute(route))
 	m.request = must(m.worker.NewClaimRequest(m.key, []byte(`{"amount":1200}`)))
 	m.request.IsCall = w.Handler == Call
 	return m
