@@ -41,8 +41,8 @@ func TestAFailedJobIsListedAsADeadLetterAndNeedsOnlyARedrive(t *testing.T) {
 		s.work(time.Minute)
 		s.wantSays("dead-letters "+flags, "job", "1 to redrive", "claimonce redrive "+flags+" --yes")
 		s.does("dead-letters --yes "+flags, exitUsage)
-		s.wantSays("allow-retry job -o refund -t acme --reason fixed --yes",
-			"needs no allow-retry", "claimonce redrive job -o refund -t acme --queue ")
+		s.wantSays("allow-retry job -o refund -t acme --reason fixed",
+			"A dead letter needs only a redrive", "claimonce redrive job -o refund -t acme --queue ")
 
 		failure = nil
 		s.does("redrive --yes "+flags, exitOK)
