@@ -46,8 +46,8 @@ func leaseExpiredCells() []row {
 				{"operator completed", "applied → completed: result 201, expires +168h0m5s"},
 				{
 					"operator retryable",
-					"applied → retryable: reason looked, doubt resolved, attention unknown, listed now, " +
-						"first attempt never",
+					"applied → retryable: attempt 0, restarts 1, reason looked, doubt resolved, attention unknown, " +
+						"listed now, first attempt never",
 				},
 				{"operator terminated", "applied → terminated: reason looked, expires +168h0m5s"},
 				{

@@ -97,8 +97,8 @@ func retryableCells() []row {
 				},
 				{
 					"operator retryable",
-					"applied → retryable: owner ops, reason looked, doubt resolved, attention unknown, listed now, " +
-						"first attempt never, expires never",
+					"applied → retryable: owner ops, attempt 0, restarts 1, reason looked, doubt resolved, " +
+						"attention unknown, listed now, first attempt never, expires never",
 				},
 				{
 					"override allow-retry",

@@ -49,8 +49,8 @@ func unknownCells() []row {
 				},
 				{
 					"operator retryable",
-					"applied → retryable: steps charge in_doubt, reason looked, doubt resolved, listed now, " +
-						"first attempt never",
+					"applied → retryable: attempt 0, restarts 1, steps charge in_doubt, reason looked, " +
+						"doubt resolved, listed now, first attempt never",
 				},
 				{
 					"operator terminated",
@@ -159,7 +159,8 @@ func unknownCells() []row {
 				},
 				{
 					"operator retryable",
-					"applied → retryable: reason looked, doubt resolved, listed now, first attempt never",
+					"applied → retryable: attempt 0, restarts 1, reason looked, doubt resolved, listed now, " +
+						"first attempt never",
 				},
 				{
 					"operator terminated",
@@ -193,8 +194,8 @@ func unknownCells() []row {
 				},
 				{
 					"operator retryable",
-					"applied → retryable: steps reserve completed (h1) + charge in_doubt, reason looked, " +
-						"doubt resolved, listed now, first attempt never",
+					"applied → retryable: attempt 0, restarts 1, steps reserve completed (h1) + charge in_doubt, " +
+						"reason looked, doubt resolved, listed now, first attempt never",
 				},
 				{
 					"operator terminated",
@@ -274,8 +275,8 @@ func unknownCells() []row {
 				},
 				{
 					"operator retryable",
-					"applied → retryable: reason looked, no reconciler, reconciling until never, lookups no more, " +
-						"doubt resolved, listed now, first attempt never",
+					"applied → retryable: attempt 0, restarts 1, reason looked, no reconciler, " +
+						"reconciling until never, lookups no more, doubt resolved, listed now, first attempt never",
 				},
 				{
 					"operator terminated",
