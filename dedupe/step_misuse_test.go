@@ -54,7 +54,7 @@ func TestStepWithoutALookupIsRejected(t *testing.T) {
 	forEachHarness(t, func(t *testing.T, w *harness) {
 		_, err := w.deliver(ignoringErrors(w, "mail", "pay"))
 		wantMisuse(t, err, "mail has no lookup function")
-		w.wantEnd("", "retryable")
+		w.wantEnd("", "listed")
 	}, "Lookup", "Void")
 }
 

@@ -136,6 +136,7 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 			Owner: owner, Cause: cause, Reason: "no", Draining: r.pick(4) == 0, Unavailable: r.pick(2) == 0,
 			Delay: one(r, 0, time.Minute, 1<<62), StepOutcomes: ends, GivesUp: len(rec.Steps)%2 == rec.Retry.Attempt%2,
 			Claim: one(r, nil, &claim), ExpectedRevision: one(r, "", rec.Revision, "other"),
+			StepRejected: cause == rules.CausePlainError && len(*r)%3 == 0,
 		}
 	case 12:
 		return rules.MarkOutboxSent{Owner: owner, Indexes: one(r, nil, nil, []int{0}, []int{7})}

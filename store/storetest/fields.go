@@ -65,7 +65,7 @@ func testStatesRoundTrip(p *ruleTester) {
 		rec.Doubt = doubt
 		p.roundTrip("Doubt is "+string(doubt), hs, rec)
 	}
-	for attention := range store.AttentionUnavailable << 1 {
+	for attention := range store.AttentionStepRejected << 1 {
 		rec := claimedRecord(newKey())
 		rec.State = store.StateRetryable
 		rec.Attention.Reasons = attention

@@ -1,0 +1,118 @@
+package triage_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/triage"
+)
+
+func runsSteps(names ...string) handler {
+	return func(ctx context.Context, op *dedupe.Operation) (id string, err error) {
+		for _, name := range names {
+			id, err = dedupe.Step(ctx, op, name, func(context.Context, string) (string, error) { return "id", nil })
+			if err != nil {
+				break
+			}
+		}
+		return id, err
+	}
+}
+
+func (b backlog) wantListedAs(when, status string) {
+	b.t.Helper()
+	listed, _, err := b.List(b.t.Context(), triage.RecordFilter{})
+	var got string
+	for _, rec := range listed {
+		got += b.StatusText(rec)
+	}
+	if err != nil || got != status {
+		b.t.Errorf("%s: got the list %q and %v, want %q", when, got, err, status)
+	}
+}
+
+func TestRejectedStepNeedsAttentionUntilARollbackFinishesIt(t *testing.T) {
+	t.Parallel()
+	tooMany := []string{"hold", "debit"}
+	for i := range 40 {
+		tooMany = append(tooMany, fmt.Sprint("pay/inv_", i))
+	}
+	for name, deployed := range map[string]handler{
+		"renamed":    runsSteps("hold", "charge"),
+		"moved":      runsSteps("pay", "hold"),
+		"left out":   runsSteps("hold"),
+		"repeated":   runsSteps("hold", "hold"),
+		"a bad name": runsSteps("pay back"),
+		"too many":   runsSteps(tooMany...),
+		"a panic with its error": func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			return must(runsSteps("charge")(ctx, op)), nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBacklog(t, func(_ *testing.T, b backlog) {
+				b.Dedupe = must(dedupe.NewClient(b.store, dedupe.Config{}))
+				attempt := func(h handler) { b.attempt(job("x"), dedupe.SameKey(time.Hour), h) }
+				attempt(failsInStep(dedupe.RetryWithNewKey(errDown), "hold", "debit"))
+				b.wantListedAs("before the deploy", "")
+				for range 2 {
+					attempt(deployed)
+					b.wantListedAs("after the deploy", "retryable, step rejected")
+				}
+				attempt(fails)
+				b.wantListedAs("after another error", "retryable, running again")
+				attempt(func(ctx context.Context, op *dedupe.Operation) (string, error) {
+					b.wantListedAs("during a retry", "in progress, running again")
+					return runsSteps(tooMany[:31]...)(ctx, op)
+				})
+				b.wantListedAs("after the rollback", "")
+			})
+		})
+	}
+}
+
+func TestFailingFallbackIsNoRejectedStep(t *testing.T) {
+	t.Parallel()
+	withBacklog(t, func(_ *testing.T, b backlog) {
+		b.Dedupe = must(dedupe.NewClient(b.store, dedupe.Config{}))
+		fallsBack := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			_, first := failsInStep(dedupe.NotCommitted(errDown))(ctx, op)
+			_, err := dedupe.Step(ctx, op, "spare", func(context.Context, string) (string, error) {
+				return "", errDown
+			})
+			return "", fmt.Errorf("%w, and then %w", first, err)
+		}
+		for range 2 {
+			b.attempt(job("x"), dedupe.SameKey(time.Hour), fallsBack)
+		}
+		b.wantListedAs("after a retry", "")
+	})
+}
+
+func TestAdviceForARejectedStepIsToRollBack(t *testing.T) {
+	t.Parallel()
+	for says, failure := range map[string]error{
+		"terminate it before": dedupe.NotCommitted(errDown), "first stop its workers": errDown,
+	} {
+		withBacklog(t, func(t *testing.T, b backlog) {
+			b.Dedupe = must(dedupe.NewClient(b.store, dedupe.Config{}))
+			b.attempt(job("x"), dedupe.SameKey(time.Hour), failsInStep(failure, "hold"))
+			b.attempt(job("x"), dedupe.SameKey(time.Hour), runsSteps("charge"))
+			advice := b.Advise(b.load("x"))
+			for _, want := range []string{says, "roll it back", "“hold” took effect", "don't do its work by hand"} {
+				if !strings.Contains(fmt.Sprint(advice.Text), want) || !advice.Cause.NeedsAttention() {
+					t.Errorf("got %+v, want it to need attention, and to say %q", advice, want)
+				}
+			}
+			for _, s := range advice.Suggestions {
+				_, err := b.PlanDecision(b.load("x"), triage.Decision{Action: s.Action, Step: s.Step})
+				if err != nil && s.Action != triage.ActionRedrive {
+					t.Errorf("the suggestion %+v fails: %v", s, err)
+				}
+			}
+		})
+	}
+}
