@@ -15,7 +15,8 @@ import (
 
 // A claim on a key lasts for a lease, after which other workers presume its owner dead. This file renews the lease
 // while the handler runs. If renewals fail, it cancels the handler's context shortly before the lease ends. A paused
-// process, or a handler that ignores its context, can still act after a takeover.
+// process, or a handler that ignores its context, can still act after a takeover. So each HTTP request of a step checks
+// the lease too: see httpretryguard.
 
 // leaseDeadline says how long an owner may rely on its lease. It counts from when the last successful write was first
 // sent, minus a margin, so it always ends before the stored lease.
@@ -50,6 +51,14 @@ func (l *leaseDeadline) remaining() time.Duration {
 	}
 	now := time.Now()
 	return max(min(l.until.Sub(now), l.until.Round(0).Sub(now)), 0) // Round(0) strips the monotonic reading.
+}
+
+// Err says why no time is left, or returns nil while the lease lasts.
+func (l *leaseDeadline) Err() error {
+	if l.remaining() > 0 {
+		return nil
+	}
+	return l.expiryCause()
 }
 
 // expiryCause says why no time is left.

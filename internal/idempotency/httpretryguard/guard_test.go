@@ -12,6 +12,10 @@ import (
 
 // These tests call the hooks by hand, to choose their order. Package provider tests the guard under net/http.
 
+type lease struct{ err error }
+
+func (l *lease) Err() error { return l.err }
+
 type conn struct {
 	net.Conn
 
@@ -58,7 +62,7 @@ func TestHostDecidesWhetherASecondRequestLeaves(t *testing.T) {
 		{"169.254.169.254", "169.254.169.254", true},
 		{"[fd00:ec2::23]", "[fd00:ec2::23]", true},
 	} {
-		ctx, guard := httpretryguard.WithGuard(t.Context(), true)
+		ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 		if !send(ctx, c.first) {
 			t.Errorf("%q: the first request was stopped", c.first)
 		}
@@ -71,7 +75,7 @@ func TestHostDecidesWhetherASecondRequestLeaves(t *testing.T) {
 
 func TestContextEndsBeforeASecondRequestGetsItsConnection(t *testing.T) {
 	t.Parallel()
-	ctx, _ := httpretryguard.WithGuard(t.Context(), true)
+	ctx, _ := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 	first := connect(ctx, "bank.test:443")
 	writeHeader(ctx, "bank.test")
 	httptrace.ContextClientTrace(ctx).GetConn("bank.test:443")
@@ -87,7 +91,7 @@ func TestContextEndsBeforeASecondRequestGetsItsConnection(t *testing.T) {
 // The hooks don't say whose header is written, so the connection that came last may be the wrong one.
 func TestConcurrentRequestsLoseEachConnectionThatMayBeTheSecond(t *testing.T) {
 	t.Parallel()
-	ctx, _ := httpretryguard.WithGuard(t.Context(), true)
+	ctx, _ := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 	earlier := connect(ctx, "login.test:443")
 	writeHeader(ctx, "login.test")
 	a, b := connect(ctx, "bank.test:443"), connect(ctx, "bank.test:443")
@@ -102,7 +106,7 @@ func TestConcurrentRequestsLoseEachConnectionThatMayBeTheSecond(t *testing.T) {
 func TestEndedTapCountsNothingAndClosesNothing(t *testing.T) {
 	t.Parallel()
 	for _, blockRetries := range []bool{true, false} {
-		ctx, guard := httpretryguard.WithGuard(t.Context(), blockRetries)
+		ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, blockRetries)
 		send(ctx, "bank.test")
 		httptrace.ContextClientTrace(ctx).GetConn("dead.test:443") // This try never gets a connection.
 		waiting := connect(ctx, "proxy.test:3128")
@@ -123,7 +127,7 @@ func TestEndedTapCountsNothingAndClosesNothing(t *testing.T) {
 // HTTP/2 writes no header for a try whose context has ended. Other steps share that try's connection.
 func TestHeaderThatMayLeaveClosesNothing(t *testing.T) {
 	t.Parallel()
-	ctx, guard := httpretryguard.WithGuard(t.Context(), true)
+	ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 	send(ctx, "bank.test")
 	shared := connect(ctx, "bank.test:443")
 	if !send(ctx, "audit.test") || shared.closed {
@@ -137,7 +141,7 @@ func TestHeaderThatMayLeaveClosesNothing(t *testing.T) {
 
 func TestEachResponseMayHaveAHundredInterimStatuses(t *testing.T) {
 	t.Parallel()
-	ctx, guard := httpretryguard.WithGuard(t.Context(), true)
+	ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 	trace := httptrace.ContextClientTrace(ctx)
 	for _, when := range []string{"during the step", "after the step"} {
 		trace.GotFirstResponseByte()
@@ -157,7 +161,7 @@ func (placeholder) Close() error { panic("connection operation prohibited") }
 
 func TestConnectionThatCannotBeClosedOnlyEndsTheContext(t *testing.T) {
 	t.Parallel()
-	ctx, _ := httpretryguard.WithGuard(t.Context(), true)
+	ctx, _ := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 	for range 2 {
 		httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{Conn: placeholder{}})
 		writeHeader(ctx, "bank.test")
@@ -169,14 +173,28 @@ func TestConnectionThatCannotBeClosedOnlyEndsTheContext(t *testing.T) {
 
 func TestInnerStepsStatusDoesNotCountForTheOuterStepsRequest(t *testing.T) {
 	t.Parallel()
-	ctx, outer := httpretryguard.WithGuard(t.Context(), true)
+	ctx, outer := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 	send(ctx, "bank.test")
 	trace := httptrace.ContextClientTrace(ctx)
 	trace.GotFirstResponseByte()
 	_ = trace.Got1xxResponse(100, nil)
-	_, inner := httpretryguard.WithGuard(ctx, true)
+	_, inner := httpretryguard.WithGuard(ctx, &lease{}, true)
 	inner.GotFinalStatus()
 	if outer.End().InDoubtReason() == "" {
 		t.Error("got no doubt, want one")
+	}
+}
+
+// A step may start background work that outlives it, and so outlives its lease.
+func TestLeaseOfAnEndedStepBlocksNothing(t *testing.T) {
+	t.Parallel()
+	outerCtx, outer := httpretryguard.WithGuard(t.Context(), &lease{errors.New("expired")}, false)
+	innerCtx, _ := httpretryguard.WithGuard(context.WithoutCancel(outerCtx), &lease{}, false)
+	if send(outerCtx, "bank.test") || send(innerCtx, "bank.test") {
+		t.Error("a request has left a running step after its lease")
+	}
+	outer.End()
+	if !send(outerCtx, "bank.test") || !send(innerCtx, "bank.test") {
+		t.Error("a request was stopped after the step had ended")
 	}
 }
