@@ -190,12 +190,18 @@ func (w *harness) deliver(h payout, opts ...dedupe.Option) (dedupe.Reply[string]
 }
 
 // finish delivers until the message is deleted or dead-lettered. An operator resolves what no lookup does.
+// An operator's retry resets the attempts, so the operator gives up on a handler that has been rejected several times.
 func (w *harness) finish(h payout) dedupe.Reply[string] {
+	rejections := 0
 	for range 20 {
 		if rec := w.record(); rec.State == store.StateUnknown && w.policy.Lookups == nil {
 			w.resolve(rec)
 		}
-		if reply, _ := w.deliver(h); reply.Action != dedupe.ActionRetry {
+		reply, err := w.deliver(h)
+		if errors.Is(err, store.ErrMisconfigured) && w.policy.Mode == store.NoRerun {
+			rejections++
+		}
+		if reply.Action != dedupe.ActionRetry || rejections == 4 {
 			return reply
 		}
 	}
