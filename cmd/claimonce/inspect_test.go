@@ -102,7 +102,7 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 	})
 }
 
-// An allowed retry begins a new series of attempts, but the count continues. Attempt 2 must not be shown as the first.
+// An allowed retry begins a new series of attempts. Its first must not be shown as the only one.
 func TestInspectNamesNoSecondAttemptTheFirst(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		h.leave("order-1", true, errReset)
@@ -112,8 +112,8 @@ func TestInspectNamesNoSecondAttemptTheFirst(t *testing.T) {
 		h.leave("order-1", true, errReset)
 		out := h.does("inspect order-1 -o refund -t acme", 0)
 		const first = "first claim       2000-01-01T00:00:00Z"
-		if !strings.Contains(out, "attempts          2") || !strings.Contains(out, first) {
-			t.Errorf("want two attempts, and the second not called the first:\n%s", out)
+		if !strings.Contains(out, "attempts          1 after allow-retry") || !strings.Contains(out, first) {
+			t.Errorf("want the restart shown, and the second attempt not called the first:\n%s", out)
 		}
 	})
 }
@@ -157,6 +157,9 @@ func recordNamed(name string, key dedupe.Key) store.Record {
 		rec.Retry = store.Retry{FirstAttemptAt: now, UnavailableSince: now.Add(-5 * time.Hour)}
 	case "redrive to finish":
 		rec.Steps = []store.Step{{Name: "reserve", State: store.StepCompleted, StartedAt: now}}
+	case "step rejected":
+		rec.Attention.Reasons = store.AttentionStepRejected
+		rec.ReasonCode = store.ReasonStepRejected
 	case "reconciling":
 		rec.Reconcile.Until = now.Add(time.Minute)
 	case "messages not sent":
