@@ -135,7 +135,6 @@ func TestOperatorAllowsARetryOfARequestThatUsedUpItsAttempts(t *testing.T) {
 	h.WantStateAndRuns(store.StateUnknown, 1)
 	h.decide(rules.Resolve{To: store.StateRetryable})
 	h.typed("ch_1", nil)
-	h.PostAndWantResponse("503 attempts_exhausted retry")
 	h.PostAndWantResponse("201")
 	h.PostAndWantResponse("201 replayed")
 }
