@@ -139,6 +139,20 @@ func TestOperatorAllowsARetryOfARequestThatUsedUpItsAttempts(t *testing.T) {
 	h.PostAndWantResponse("201 replayed")
 }
 
+func TestRequestThatFindsTheAttemptsUsedUpGetsA503(t *testing.T) {
+	t.Parallel()
+	h := newHarness(t, memstore.New(), func(c *idemhttp.Config) { c.Dedupe.MaxAttempts = 2 }).under(lookupRecovery())
+	h.ServeInProcess(h.ProtectedHandler(charge, say(503, "")))
+	h.PostAndWantResponse(crashed)
+
+	// This handler is rejected, which uses up the last attempt.
+	h.under(dedupe.AtMostOnce()).ServeInProcess(h.ProtectedHandler(say(201, receipt)))
+	h.PostAndWantResponse("503 attempts_exhausted retry")
+
+	h.under(lookupRecovery()).ServeInProcess(h.ProtectedHandler(charge, say(201, receipt)))
+	h.PostAndWantResponse("201")
+}
+
 func TestStatusesInTheOtherModes(t *testing.T) {
 	t.Parallel()
 	for after500, recovery := range map[string]dedupe.Recovery{

@@ -177,7 +177,7 @@ func (h *harness) compare(ctx context.Context, t *testing.T, rec store.Record) {
 	check("holds", len(holds), h.row.holds)
 	check("effects", len(payments), h.row.effect)
 	check("resolutions of an operator", h.resolutions, h.row.resolutions)
-	check("attempts", rec.Retry.Attempt, h.row.runs)
+	check("attempts", h.resetAttempts+rec.Retry.Attempt, h.row.runs)
 	check("voided generations", rec.Downstream.VoidGeneration, h.row.voids)
 	sent, different := h.sent(ctx, t)
 	check("messages", sent, h.row.sent)
