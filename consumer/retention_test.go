@@ -2,6 +2,7 @@ package consumer_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -106,7 +107,7 @@ func TestHeldMessageIsDeadLetteredInTimeWhileTheStoreIsDown(t *testing.T) {
 		defer h.StartWorker().Stop()
 		elapse(time.Second)
 		h.Store.FailAllCalls(errPlain)
-		h.Queue.Send(aged("k", 85*time.Minute))
+		h.Queue.Send(aged("k", 90*time.Minute))
 		elapse(6 * time.Minute)
 		h.WantDeadLetter("m-k", deadletter.RetentionEnding)
 	})
@@ -137,5 +138,28 @@ func TestMaxPartialHoldsInTheSecondHalfOfTheRetention(t *testing.T) {
 		h.Queue.Send(aged("k", time.Hour), aged("next", time.Hour))
 		h.RunWorkerFor(5 * time.Minute)
 		h.WantRuns("next", 0)
+	})
+}
+
+func TestOldRecordsThatWaitForASlotAfterAnOutageStillRun(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(_ *testing.T, h *harness) {
+		h.Queue.Visibility, h.Config.Workers = time.Hour, 1
+		h.Source = workertest.MinimalSource{Source: h.Queue} // Like Kafka, it reports no visibility timeout.
+		end := time.Now().Add(time.Minute)
+		h.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
+			if time.Now().Before(end) {
+				return "", dedupe.Unavailable(errPlain)
+			}
+			return workertest.SlowHandler(20*time.Minute)(ctx, op, o)
+		}
+		for i := range 2 {
+			h.Queue.Send(aged(fmt.Sprint("k", i), 51*time.Minute))
+		}
+		h.RunWorkerFor(45 * time.Minute)
+		h.WantQueueEmpty()
+		if len(h.Events) != 2 {
+			h.T.Errorf("got the events %+v, want two acks", h.Events)
+		}
 	})
 }

@@ -94,11 +94,20 @@ func (t *deliveryTask) decide(f facts) queue.Settlement {
 		t.ReportFailure()
 		f.tooOldToWait = t.IsTooOldToWait()
 	}
-	if f.panicked {
-		now := t.route.engine.Now()
-		f.triedFor = min(now.Sub(f.record.CreatedAt), now.Sub(t.Message.EnqueuedAt))
+	// Without a dead-letter queue, the message blocks its group anyway, and must run again once its bug is fixed.
+	if f.panicked && t.HasDeadLetterQueue() {
+		f.triedFor = t.triedFor(f.record)
 	}
 	return t.FitToRetention(t.policy().decide(f))
+}
+
+// triedFor returns the time since the record's first attempt, or since a later redrive.
+func (t *deliveryTask) triedFor(rec *store.Record) time.Duration {
+	now := t.route.engine.Now()
+	if rec.Retry.Attempt <= 1 { // Any earlier tries have only met an outage.
+		return now.Sub(rec.Lease.ClaimedAt)
+	}
+	return min(now.Sub(rec.CreatedAt), now.Sub(t.Message.EnqueuedAt))
 }
 
 func (t *deliveryTask) policy() policy {

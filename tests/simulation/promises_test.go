@@ -78,8 +78,9 @@ func (m *mix) f1AppliesLocked() bool {
 	case m.over == overKafka: // All must fit into the source, which keeps a quarter free for other partitions.
 		return !m.heavy || waiting <= heavyRecords*3/4
 	}
-	// Only partially completed payouts on their last receives may stay in a full parked pool.
-	return m.oneStep || m.fitsParkedLimit(waiting) || m.receives == 100
+	// Only partially completed payouts on their last receives stay in a full parked pool, and untried ones at a
+	// limit of 1.
+	return m.oneStep && m.receives > 1 || m.fitsParkedLimit(waiting) || m.receives == 100
 }
 
 // keepsSlots reports whether the store may take a claim of the scope and then fail its further writes.

@@ -28,8 +28,11 @@ func (d *Delivery) ReportFailure() { d.failedAt = cmp.Or(d.failedAt, time.Now())
 
 // IsTooOldToWait reports whether FitToRetention would make a dead letter of a nack.
 func (d *Delivery) IsTooOldToWait() bool {
-	return d.retention().IsEnding(time.Now()) && !d.w.hasRetryTopic() && !d.w.noDeadLetterQueue.Load()
+	return d.retention().IsEnding(time.Now()) && !d.w.hasRetryTopic() && d.HasDeadLetterQueue()
 }
+
+// HasDeadLetterQueue reports whether the message can leave its queue without a success.
+func (d *Delivery) HasDeadLetterQueue() bool { return !d.w.noDeadLetterQueue.Load() }
 
 func (w *Worker) hasRetryTopic() bool { return w.caps.RetryTopicAfter > 0 }
 
@@ -58,32 +61,28 @@ func (d *Delivery) FitToRetention(s queue.Settlement) queue.Settlement {
 // endHoldIfOldLocked settles a waiting head that may be held no longer. Otherwise it sets the timer for that moment.
 func (w *Worker) endHoldIfOldLocked(d *Delivery, now time.Time) {
 	retention, e := d.retention(), &d.entry
-	deadline, ok := retention.Deadline()
-	isHeld := e.State() == sched.Delayed || w.scheduler.IsThrottled(e) || w.gate.isBlocked()
-	if !ok || !isHeld {
+	if retention.IsYoung(now.Add(monitorInterval)) { // The next tick is soon enough.
 		return
 	}
-	if !w.noDeadLetterQueue.Load() && w.checkDueOrArmTimerLocked(deadline, now) {
+	if e.State() != sched.Delayed && !w.scheduler.IsThrottled(e) && !w.gate.isBlocked() { // It gets the next slot.
+		return
+	}
+	// After an outage, a message only waits for its turn. So do all while the store is down: no worker would receive
+	// one that went back, and no later record of its key could run in its place.
+	inOutage := e.IsInOutage(now) && !w.gate.isBlocked()
+	if !inOutage {
+		retention.FailingSince = time.Time{}
+	}
+	deadline, ok := retention.Deadline()
+	if ok && d.HasDeadLetterQueue() && w.checkDueOrArmTimerLocked(deadline, now) {
 		w.settleAsyncLocked(d, settlementResult{Settlement: d.orderPreservingNack(0)}) // FitToRetention does the rest.
 		return
 	}
+	// Until then, it uses up its receives as in a plain loop, so that its queue can dead-letter it in time even if the
+	// worker may not. A partial one stays, because each return would let the worker leave another half done.
+	returns := inOutage && w.visibility > 0 && !e.CountsAsPartial()
 	since := d.lane.headSince
-	end := since.Add(retention.Limit(retention.Period, since))
-	if w.returnsWhenOldLocked(d) && w.checkDueOrArmTimerLocked(end, now) {
+	if returns && w.checkDueOrArmTimerLocked(since.Add(retention.Limit(retention.Period, since)), now) {
 		w.returnAfterHoldLocked(d)
 	}
-}
-
-// returnsWhenOldLocked reports whether a held head goes back to its queue in the second half of its retention. It then
-// uses up its receives as in a plain loop, so that the queue can dead-letter it in time even if the worker may not.
-func (w *Worker) returnsWhenOldLocked(d *Delivery) bool {
-	switch {
-	case w.visibility == 0: // A log would only keep it in memory.
-		return false
-	case w.gate.isBlocked(): // The store is down, so no worker would receive it again, and none could dead-letter it.
-		return false
-	case d.entry.CountsAsPartial(): // Each return would let the worker leave another operation half done.
-		return false
-	}
-	return d.entry.IsThrottledRetry() // A message that nobody has tried may be healthy, and keeps its deliveries.
 }

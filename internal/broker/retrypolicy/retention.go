@@ -21,9 +21,14 @@ type Retention struct {
 	FailingSince time.Time     // zero if the message is not known to have failed
 }
 
+// minRetryTime is the least time for which a failing record stays in its topic.
+const minRetryTime = 15 * time.Minute
+
+// IsYoung reports whether a message may wait until t, whatever it waits for.
+func (r Retention) IsYoung(t time.Time) bool { return r.Period == 0 || t.Before(r.half()) }
+
 // Deadline returns from when the message must leave its queue instead of waiting. ok is false if it never must.
 func (r Retention) Deadline() (deadline time.Time, ok bool) {
-	const minRetryTime = 15 * time.Minute
 	failing := !r.FailingSince.IsZero()
 	switch {
 	case r.Period == 0:
@@ -50,8 +55,8 @@ func (r Retention) Limit(wait time.Duration, from time.Time) time.Duration {
 		return wait
 	case r.Visibility == 0 && from.Before(deadline):
 		return min(wait, deadline.Sub(from))
-	case r.Visibility == 0: // It will wait in a retry topic, where its retention starts anew.
-		return min(wait, r.Period/2)
+	case r.Visibility == 0: // It should move to a retry topic now. If that fails, it must soon try again.
+		return min(wait, minRetryTime)
 	}
 	wait = min(wait, max(r.half().Sub(from), r.Visibility))
 	for _, t := range [...]time.Time{r.lastTenth(), r.lastMinutes()} {

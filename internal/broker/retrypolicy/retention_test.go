@@ -28,7 +28,7 @@ func TestRetentionLimitsAWaitOfTwelveHours(t *testing.T) {
 		"healthy in the last 30 minutes":   {20 * hour, minute, 19*hour + 30*minute, healthy, minute, true},
 		"healthy before a short end":       {20 * minute, hour, 18 * minute, healthy, minute, false},
 		"a log, until half":                {6 * hour, 0, hour, 0, 2 * hour, false},
-		"a log, at half":                   {6 * hour, 0, 3 * hour, 0, 3 * hour, true},
+		"a log, at half":                   {6 * hour, 0, 3 * hour, 0, 15 * minute, true},
 		"a log, backdated":                 {6 * hour, 0, 99 * hour, 99 * hour, 15 * minute, false},
 		"a log, only waiting for its turn": {6 * hour, 0, 99 * hour, healthy, 12 * hour, false},
 	} {
