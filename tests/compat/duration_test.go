@@ -35,6 +35,7 @@ var uncheckedDurations = []string{
 	"ops/admin.ScanProgress.",
 	// Adapters and tests set these.
 	"queue.Capabilities.", "store.Capabilities.", "ops/admin.Redriver.", "adapters/adaptertest.", "localstack/awstest.",
+	"queue.Message.",
 	// A tiny value fails the test, with a message that shows it.
 	"localstack/localtest.Stack.Timeout",
 	// Callers may compute these from a deadline. A tiny value means no wait, or the usual back-off.
