@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/examples/worker/internal/demo"
+	"github.com/claimonce/claimonce/examples/internal/workerdemo"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -96,13 +96,13 @@ func withFakeClock(t *testing.T, test func(*testing.T)) {
 
 // runInMemory runs the bundled input against records. Every run has the same keys, and a new bank.
 func runInMemory(ctx context.Context, records store.Store, flags ...string) (out, progress string, err error) {
-	withRecords := func(env demo.AppDependencies) consumer.Config {
+	withRecords := func(env workerdemo.AppDependencies) consumer.Config {
 		env.Store = records
-		return config(env)
+		return demoConfig(env)
 	}
 	var stdout, stderr strings.Builder
 	flags = append(flags, "-source", "memory", "-store", "memory", "-run", "test")
-	err = demo.Run(ctx, withRecords, flags, &stdout, &stderr)
+	err = workerdemo.Run(ctx, withRecords, flags, &stdout, &stderr)
 	return stdout.String(), stderr.String(), err
 }
 

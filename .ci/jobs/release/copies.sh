@@ -14,8 +14,9 @@ release_copies() {
 }
 
 # The demonstration around the shop uses this repository's test kit.
+# Users copy only one file of examples/worker, and a test in that folder builds such a copy.
 folders_to_copy() {
-  git ls-tree -d --name-only HEAD:examples | grep -vx checkout
+  git ls-tree -d --name-only HEAD:examples | grep -vxE 'checkout|internal|worker'
   printf '%s\n' checkout/shop payout/pay
 }
 

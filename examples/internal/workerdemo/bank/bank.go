@@ -15,16 +15,12 @@ import (
 
 // The bank pays nothing when it returns one of these errors.
 var (
-	ErrDeclined = errors.New("declined: the charge was disputed")
-	ErrNotSent  = errors.New("the request was not sent")
-	ErrVoided   = errors.New("the key was voided")
+	ErrDisputed    = errors.New("the charge was disputed")
+	ErrUnreachable = errors.New("connection refused")
+	ErrVoided      = errors.New("the key was voided")
 )
 
-var (
-	errTimeout     = errors.New("no response in time")
-	errUnreachable = fmt.Errorf("%w: connection refused", ErrNotSent)
-	errRejected    = fmt.Errorf("%w: the provider's address is not configured", ErrNotSent)
-)
+var errTimeout = errors.New("no response in time")
 
 // Timeout is the longest time that a request can take.
 const Timeout = 300 * time.Millisecond
@@ -37,13 +33,17 @@ type RefundRequest struct {
 	Key       string // for [Bank.Void]
 	Reference string // for [Bank.CountRefundsAndDuplicates]
 	Charge    string
+	Amount    json.Number
+	Currency  string
 }
 
 // journalEntry is one line of the provider's journal: money that was paid back.
 type journalEntry struct {
-	ID        string `json:"id"`
-	Key       string `json:"key"`       // the downstream key that came with the request
-	Operation string `json:"operation"` // the request's reference
+	ID        string      `json:"id"`
+	Key       string      `json:"key"`       // the downstream key that came with the request
+	Operation string      `json:"operation"` // the request's reference
+	Amount    json.Number `json:"amount"`
+	Currency  string      `json:"currency"`
 }
 
 // A Bank keeps its own journal of refunds. It pays twice if it is asked twice, so the journal shows what really
@@ -98,9 +98,9 @@ func (b *Bank) simulateConnect(charge string) error {
 	b.attempts[charge]++
 	switch {
 	case strings.HasPrefix(charge, "ch_flaky_") && b.attempts[charge] <= 2:
-		return errUnreachable
+		return ErrUnreachable
 	case strings.HasPrefix(charge, "ch_broken_"):
-		return errRejected
+		return ErrUnreachable
 	}
 	return nil
 }
@@ -119,7 +119,7 @@ func (b *Bank) Refund(ctx context.Context, r RefundRequest) (id string, err erro
 	}
 	switch {
 	case strings.HasPrefix(r.Charge, "ch_disputed_"):
-		return "", ErrDeclined
+		return "", ErrDisputed
 	case strings.HasPrefix(r.Charge, "ch_lost_") && b.attemptCount(r.Charge) == 1:
 		return "", errTimeout // The request never arrived.
 	case strings.HasPrefix(r.Charge, "ch_slow_"):
@@ -129,7 +129,7 @@ func (b *Bank) Refund(ctx context.Context, r RefundRequest) (id string, err erro
 			return "", context.Cause(ctx)
 		}
 	}
-	id, err = b.pay(r.Key, r.Reference)
+	id, err = b.pay(r)
 	if err == nil && strings.HasPrefix(r.Charge, LostResponsePrefix) {
 		if b.OnLostResponse != nil {
 			b.OnLostResponse(r.Reference, id)
@@ -139,13 +139,16 @@ func (b *Bank) Refund(ctx context.Context, r RefundRequest) (id string, err erro
 	return id, err
 }
 
-func (b *Bank) pay(key, reference string) (string, error) {
+func (b *Bank) pay(r RefundRequest) (string, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.voided[key] {
+	if b.voided[r.Key] {
 		return "", ErrVoided
 	}
-	pay := journalEntry{ID: fmt.Sprintf("re_%06d", len(b.paid)+1), Key: key, Operation: reference}
+	pay := journalEntry{
+		ID: fmt.Sprintf("re_%06d", len(b.paid)+1), Key: r.Key, Operation: r.Reference,
+		Amount: r.Amount, Currency: r.Currency,
+	}
 	if b.file != nil {
 		line, err := json.Marshal(pay)
 		if err != nil {
@@ -156,7 +159,7 @@ func (b *Bank) pay(key, reference string) (string, error) {
 		}
 	}
 	b.paid = append(b.paid, pay)
-	b.byKey[key] = pay
+	b.byKey[r.Key] = pay
 	return pay.ID, nil
 }
 

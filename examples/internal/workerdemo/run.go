@@ -1,6 +1,6 @@
-// Package demo drives examples/worker. It sets up a queue and a table, sends refund requests, runs the worker, and
-// compares the records with the provider's journal.
-package demo
+// Package workerdemo drives examples/worker. It sets up a queue and a table, sends refund requests, runs the
+// worker, and compares the records with the provider's journal.
+package workerdemo
 
 import (
 	"context"
@@ -17,7 +17,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/examples/worker/internal/bank"
+	"github.com/claimonce/claimonce/examples/internal/workerdemo/bank"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )

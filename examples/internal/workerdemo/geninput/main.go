@@ -1,6 +1,6 @@
 // Command geninput writes the bundled input of examples/worker:
 //
-//	go run ./examples/worker/internal/geninput > examples/worker/internal/demo/refunds.jsonl
+//	go run ./examples/internal/workerdemo/geninput > examples/internal/workerdemo/refunds.jsonl
 //
 // It is the same on every run. The ids of charges say how the example's provider treats them.
 package main

@@ -1,4 +1,4 @@
-package demo
+package workerdemo
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/examples/worker/internal/bank"
+	"github.com/claimonce/claimonce/examples/internal/workerdemo/bank"
 	"github.com/claimonce/claimonce/queue"
 )
 
