@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -54,6 +55,49 @@ func TestLostResponseWaitsForASlowCommit(t *testing.T) {
 	wantErr(t, err, nil)
 	b.wantEntries(t, 1)
 }
+
+func TestRoundTripsOfATransaction(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		book booker
+		want int64
+	}{
+		"pgx": {bookWithPgx, 5}, // the claim, BEGIN, the handler's INSERT, the completion and COMMIT
+		"sql": {bookWithSQL, 6}, // SQLTx also checks that the handler has not ended the transaction.
+	} {
+		t.Run(name, func(t *testing.T) {
+			var trips roundTripCounter
+			b := newBank(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.Tracer = &trips })
+			trips.Store(0)
+			_, err := b.do(t, key, c.book(b, succeed))
+			wantErr(t, err, nil)
+			if got := trips.Load(); got != c.want {
+				t.Errorf("got %d round trips, want %d", got, c.want)
+			}
+		})
+	}
+}
+
+// A roundTripCounter is a pgx tracer that counts statements and batches.
+type roundTripCounter struct{ atomic.Int64 }
+
+func (c *roundTripCounter) TraceQueryStart(
+	ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData,
+) context.Context {
+	c.Add(1)
+	return ctx
+}
+
+func (c *roundTripCounter) TraceBatchStart(
+	ctx context.Context, _ *pgx.Conn, _ pgx.TraceBatchStartData,
+) context.Context {
+	c.Add(1)
+	return ctx
+}
+
+func (*roundTripCounter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData)     {}
+func (*roundTripCounter) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) {}
+func (*roundTripCounter) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData)     {}
 
 func TestSilentConnectionDoesNotKeepTheRecordLocked(t *testing.T) {
 	basetest.SkipIfShort(t)
