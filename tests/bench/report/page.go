@@ -52,14 +52,16 @@ func (c CostComparison) caption(transport string) string {
 	if c.ApacheKafka {
 		broker = "Apache Kafka"
 	}
+	note := ""
 	switch transport {
 	case contest.Kafka:
 		load = fmt.Sprintf("%d records per run, from %s", c.Records, broker)
+		note = "\nThe figures of claimonce and Watermill include their in-memory stores."
 	case contest.KafkaDynamoDB:
 		load += ", from " + broker
 	}
-	return fmt.Sprintf("%s.\nMedians of %d rounds, with %d handlers at a time and %s.",
-		c.Machine, c.Rounds, c.Workers, load)
+	return fmt.Sprintf("%s.\nMedians of %d rounds, with %d handlers at a time and %s.%s",
+		c.Machine, c.Rounds, c.Workers, load, note)
 }
 
 // Table writes the same figures without the plots.
