@@ -166,6 +166,10 @@ func (h *harness) command(words []string) {
 		h.configure(args)
 	case "advance": // lets time pass
 		time.Sleep(h.duration(args[0]))
+	case "advance_unseen": // the same, but does not print a record that depends on the order of goroutines
+		time.Sleep(h.duration(args[0]))
+		synctest.Wait()
+		h.shown = h.mapStore.Get(key).Revision
 	case "delete": // the store's own deletion of an expired record
 		h.mapStore.Put(store.Record{Key: key})
 	case "provider": // forgets: every key it has seen
