@@ -237,7 +237,10 @@ func (h *harness) produceDeadLetters(client *kgo.Client, n, size int) {
 func TestRedriveOnKafkaPassesALetterThatStays(t *testing.T) {
 	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, h *harness) {
-		const deadLetters = 20_000
+		deadLetters := 500
+		if basetest.Long {
+			deadLetters = 20_000 // Even this many must fit into the commit's metadata.
+		}
 		h.store = memstore.New()
 		client, brokers := openTopics(h, "refunds", "refunds.dead")
 		h.produceDeadLetter(client, "stays", deadletter.MalformedBody)
@@ -246,7 +249,7 @@ func TestRedriveOnKafkaPassesALetterThatStays(t *testing.T) {
 			h.does("redrive -o refund --topic refunds --dead-letters refunds.dead --limit 100000 --yes --brokers "+
 				brokers, exitRejected)
 			ends, err := kadm.NewClient(client).ListEndOffsets(t.Context(), "refunds")
-			if sent := ends["refunds"][0].Offset; err != nil || sent != deadLetters {
+			if sent := ends["refunds"][0].Offset; err != nil || sent != int64(deadLetters) {
 				t.Fatalf("got %d dead letters (%v), want each of %d once", sent, err, deadLetters)
 			}
 		}

@@ -189,7 +189,11 @@ func TestLongestPause(t *testing.T) {
 			last = time.Now()
 			return "", false, errClosed
 		})
-		stop := startReconciler(t, newTestReconciler(t, client, by, with(func(c *config) { c.MaxLookups = 100 })))
+		stop := startReconciler(t, newTestReconciler(t, client, by, with(func(c *config) {
+			c.MaxLookups = 100
+			c.AttentionPollInterval = 5 * time.Minute
+			c.ScanInterval = 12 * time.Hour // Hourly scans would cost seconds of CPU.
+		})))
 		time.Sleep(150 * time.Hour)
 		stop()
 		if lookedUp != 100 {

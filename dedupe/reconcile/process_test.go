@@ -282,7 +282,10 @@ func TestALookupThatHangsIsNotRepeated(t *testing.T) {
 			}
 			return "", false, nil
 		})
-		r := newTestReconciler(t, client, by, with(func(c *config) { c.LookupWorkers = 1 }))
+		r := newTestReconciler(t, client, by, with(func(c *config) {
+			c.LookupWorkers = 1
+			c.ScanInterval = reconcile.NeverScan // Days of scans would cost seconds of CPU.
+		}))
 		defer startReconciler(t, r)()
 		suspects(t, client, "hangs")
 		for i := range 48 {

@@ -234,6 +234,8 @@ func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
 		})
 		defer startReconciler(t, newTestReconciler(t, client, by, with(func(c *config) {
 			c.LookupWorkers, c.MaxLookups = 1, 10
+			c.AttentionPollInterval = 5 * time.Minute
+			c.ScanInterval = reconcile.NeverScan // Days of scans would cost seconds of CPU.
 		})))()
 		time.Sleep(48 * time.Hour)
 		lookups := 0

@@ -16,7 +16,7 @@ import (
 func TestPayoutScenariosPassOnPostgres(t *testing.T) {
 	t.Parallel()
 	url := pgtest.NewSchemaURL(t)
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-parallel=4", "-timeout=5m", ".")
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-tags=long", "-count=1", "-parallel=4", "-timeout=5m", ".")
 	cmd.Dir = "../../examples/payout/internal/demo"
 	cmd.Env = append(os.Environ(), "PAYOUT_TEST_POSTGRES_URL="+url)
 	if out, err := cmd.CombinedOutput(); err != nil {

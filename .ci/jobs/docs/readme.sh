@@ -1,4 +1,4 @@
-# The README's commands, among them go test work, in a fresh clone of the last commit.
+# The README's commands, among them go test -short work, in a fresh clone of the last commit.
 # shellcheck shell=bash
 
 docs_readme() {
@@ -7,7 +7,7 @@ docs_readme() {
     printf 'docs/readme tested the last commit, without your uncommitted changes\n' >>"$RUN_DIR/notices"
   fi
   check 'everything compiles' go build work # An empty build cache must not count against the page's time limits.
-  # One shell runs all three: the second needs the README's worker, and its waits overlap with go test work.
+  # One shell runs all three: the second needs the README's worker, and its waits overlap with the tests.
   run_page 'README.md examples/quickstart/README.md docs/console.md'
   check 'examples/worker: every operation took effect once' worker_pays_once
   check 'examples/oncall: the statement leads to the one second payment' statement_shows_second_payment

@@ -16,8 +16,10 @@ ecosystem_laptop() {
     python3 -m http.server --bind 127.0.0.1 --directory "$work/empty" "$port"; then
     laptop_env "$work" "http://127.0.0.1:$port"
     check 'go run ./examples/worker' run_on_laptop "$work" block-01.sh 'go run ./examples/worker'
-    check 'go test work' run_on_laptop "$work" block-02.sh 'go test work'
-    check 'neither command sent a request beyond its own servers' proxy_saw_nothing
+    check 'go test -short work' run_on_laptop "$work" block-02.sh 'go test -short work'
+    printf 'go test work\n' >"$work/all-tests.sh" # The slow tests must ignore these settings too.
+    check 'go test work' run_on_laptop "$work" all-tests.sh 'go test work'
+    check 'no command sent a request beyond its own servers' proxy_saw_nothing
   fi
   stop proxy
 }

@@ -28,16 +28,17 @@ func wantPaidOnce(t *testing.T, s scenario, event string) {
 	})
 }
 
-func TestEveryFaultWithEveryOutcomeAndWebhookPaysOnce(t *testing.T) {
+// The webhook's timings take turns here. A test with the tag long tries every combination.
+func TestEveryFaultWithEveryOutcomePaysOnce(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	for _, f := range allFaults() {
-		for _, o := range []outcome{pays, failsLater, declines} {
-			for _, w := range []webhookTiming{once, early, twice, never} {
-				t.Run(fmt.Sprintf("%s, outcome %d, webhook %d", f, o, w), func(t *testing.T) {
-					wantPaidOnce(t, scenario{fault: f, outcome: o, webhook: w}, string(f))
-				})
-			}
+	timings := []webhookTiming{once, early, twice, never}
+	for i, f := range allFaults() {
+		for j, o := range []outcome{pays, failsLater, declines} {
+			w := timings[(i+j)%len(timings)]
+			t.Run(fmt.Sprintf("%s, outcome %d, webhook %d", f, o, w), func(t *testing.T) {
+				wantPaidOnce(t, scenario{fault: f, outcome: o, webhook: w}, string(f))
+			})
 		}
 	}
 }
