@@ -28,10 +28,10 @@
 //   - -pause 60s breaks the one assumption for a provider without keys: that no pause outlasts the maximum latency.
 //
 // make chaos starts the third-party servers and then this program. A seed fixes the random choices, but not the
-// timing of the processes. This run has over 1,000 kills, and writes a page for tests/runs:
+// timing of the processes. This run has over 1,000 kills, and saves its output in tests/runs:
 //
-//	make chaos ARGS="-own -operations 100000 -duration 20m -workers 8 -trouble 700ms \
-//	  -page tests/runs/$(date -u +%F)-chaos.md"
+//	make chaos ARGS="-own -operations 100000 -duration 20m -workers 8 -trouble 700ms" |
+//	  tee tests/runs/$(date -u +%F)-chaos.txt
 //
 // Read chaos.go first. producer.go makes the operations, routes.go and worker.go run them, supervisor.go and the
 // proxies inject the faults, and verdict.go and statement.go judge the outcome.

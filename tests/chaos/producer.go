@@ -53,7 +53,6 @@ type producer struct {
 	bothTransports int // operations that go over both transports
 	messages       int
 	records        int // the part of messages that goes to Kafka
-	copiesSent     int
 
 	mu           sync.Mutex // guards retried
 	retriedCalls int        // calls that brought no response, and were sent again
@@ -169,7 +168,6 @@ func (p *producer) takeDueDuplicates(now time.Time, end bool) (due []operationMe
 		}
 	}
 	p.copies = rest
-	p.copiesSent += len(due)
 	return due
 }
 

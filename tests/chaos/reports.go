@@ -70,50 +70,18 @@ func (r *workerReports) countResolutions(records map[dedupe.Key]finalRecordState
 	return by, all.String()
 }
 
-// formatResolutions says how unknown outcomes were resolved, the most frequent first.
-func formatResolutions(all []runResult) []resultRow {
+// resolutionRows says how unknown outcomes were resolved, the most frequent first.
+func resolutionRows(r runResult) []resultRow {
 	sum := map[string]int{}
-	for _, r := range all {
-		for how, n := range r.Unknown {
-			sum[describeTransitionReport(how)] += n
-		}
+	for how, n := range r.Unknown {
+		sum[describeTransitionReport(how)] += n
 	}
 	var lines []resultRow
 	commonFirst := func(a, b string) int { return cmp.Or(sum[b]-sum[a], strings.Compare(a, b)) }
 	for _, how := range slices.SortedFunc(maps.Keys(sum), commonFirst) {
-		lines = append(lines, resultRow{how, sum[how]})
+		lines = append(lines, resultRow{"… " + how, sum[how]})
 	}
 	return lines
-}
-
-// formatUnknownHistories lists each unknown outcome under its history.
-func formatUnknownHistories(all []runResult) string {
-	keys := map[string][]string{}
-	for _, r := range all {
-		for l := range strings.Lines(r.Histories) {
-			key, history, _ := strings.Cut(strings.TrimSpace(l), ": ")
-			keys[history] = append(keys[history], key)
-		}
-	}
-	var b strings.Builder
-	commonFirst := func(a, b string) int { return cmp.Or(len(keys[b])-len(keys[a]), strings.Compare(a, b)) }
-	for _, history := range slices.SortedFunc(maps.Keys(keys), commonFirst) {
-		fmt.Fprintf(&b, "%s: %d\n", describeTransitionReport(history), len(keys[history]))
-		last := ""
-		for _, key := range keys[history] {
-			run, n, _ := strings.Cut(key, "-")
-			if run != last {
-				if last != "" {
-					b.WriteString("\n")
-				}
-				fmt.Fprintf(&b, "   %s:", run)
-				last = run
-			}
-			fmt.Fprintf(&b, " %s", n)
-		}
-		b.WriteString("\n\n")
-	}
-	return b.String()
 }
 
 // describeTransitionReport turns a report from [printTransitionEvent] or the operator into prose.

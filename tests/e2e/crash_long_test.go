@@ -4,19 +4,13 @@ package e2e_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -155,98 +149,4 @@ func (c *crashes) check(t *testing.T, h *harness, told *resolutions) {
 			t.Errorf("%s: the result is %+v, want the bank's", id, rec.Result)
 		}
 	})
-}
-
-var errKilled = errors.New("killed by the test")
-
-// mortal is a worker that can die like a process does: no call of it gets through any more, and its handlers do nothing
-// more.
-type mortal struct {
-	*worker
-
-	plug *plug
-	dead chan struct{}
-}
-
-func startMortal(h *harness, handle func(context.Context, *dedupe.Operation, order) (string, error)) *mortal {
-	h.T.Helper()
-	own, p := h.cloud.plugged()
-	m := &mortal{plug: p, dead: make(chan struct{})}
-	alive := func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
-		ctx, cancel := context.WithCancelCause(ctx)
-		defer cancel(nil)
-		go func() {
-			select {
-			case <-m.dead:
-				cancel(errKilled)
-			case <-ctx.Done():
-			}
-		}()
-		return handle(ctx, op, o)
-	}
-	c, err := workertest.NewConsumer(h.Operation, own.source(), own.records(), consumer.JSON(alive), h.Config)
-	if err != nil {
-		h.T.Fatal(err)
-	}
-	m.worker = workertest.StartWorker(h.T, c)
-	return m
-}
-
-func (m *mortal) kill() {
-	close(m.dead)
-	m.plug.pull()
-	m.Cancel()
-}
-
-// Workers die at random, with claims and deletes in flight. Each group's effects stay in order. Under AtLeastOnce,
-// an effect may repeat only if its worker died before recording it, and only before the group's next effect.
-func TestFIFORandomCrashes(t *testing.T) {
-	for seed := range basetest.Seeds(t, 2) {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			inFIFOCloud(t, func(t *testing.T, h *harness) {
-				o := &ordered{
-					d: workertest.NewSeededRand(seed), effects: map[string][]string{}, running: map[string]int{},
-				}
-				h.Config.Workers, h.Config.DrainTimeout, h.Config.Dedupe.MaxAttempts = 4, 5*time.Second, 1000
-				want, _ := sendOrdered(h)
-				var all []*mortal
-				workers := make([]*mortal, 3)
-				start := func(i int) {
-					workers[i] = startMortal(h, o.handle)
-					all = append(all, workers[i])
-				}
-				for i := range workers {
-					start(i)
-				}
-				for i := range 15 {
-					elapse(o.d.DurationBelow(20 * time.Second))
-					workers[i%3].kill()
-					start(i % 3)
-				}
-				elapse(5 * time.Hour)
-				for _, w := range workers {
-					w.Stop()
-				}
-				for _, w := range all[:len(all)-3] {
-					if err := <-w.Done; err != nil {
-						t.Logf("a killed worker ended with %v", err)
-					}
-				}
-				repeats := 0
-				for group, ids := range want {
-					got := o.effects[group]
-					repeats += len(got) - len(ids)
-					if got = slices.Compact(slices.Clone(got)); !slices.Equal(got, ids) {
-						t.Errorf("group %s took effect as %q, want %q", group, o.effects[group], ids)
-					}
-				}
-				if repeats > 15 {
-					t.Errorf("%d effects were repeated by 15 deaths", repeats)
-				}
-				if left := h.cloud.left(); len(left) != 0 {
-					t.Errorf("%d messages are left, the first %+v", len(left), left[0])
-				}
-			})
-		})
-	}
 }

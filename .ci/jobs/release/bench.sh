@@ -16,7 +16,7 @@ release_bench() {
 # The real run takes half an hour: make soak. This shows that it runs, and can fail.
 finds_a_leak() {
   local said
-  said=$(in_bench timeout 300 go run . soak -for 15s -plant 20000 -out "$RUN_DIR/soak" 2>&1) &&
+  said=$(in_bench timeout 300 go run . soak -for 15s -plant 20000 2>&1) &&
     { printf 'it passed:\n%s\n' "$said" && return 1; }
   printf '%s\n' "$said"
   grep -q 'grows with the messages' <<<"$said"

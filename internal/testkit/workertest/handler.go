@@ -10,7 +10,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 )
 
 // A Handler is what a harness runs for each message.
@@ -102,27 +101,6 @@ func (o *ProviderWithOutage) PaidAndFailedCounts() (paid, unavailable int) {
 // LongStopTimeout is how long a stopping worker tries to write an outcome while calls fail at random.
 // In the usual five seconds all tries may fail, and the next worker would rightly repeat the work.
 const LongStopTimeout = time.Minute
-
-// A RandomlyFailingHandler counts the effects of a handler that fails at random.
-type RandomlyFailingHandler struct {
-	Rand    *SeededRand
-	Effects fakebank.Provider // A payment's reference is its operation's id.
-}
-
-// Handle takes a random time. It may fail or panic before its effect.
-func (h *RandomlyFailingHandler) Handle(ctx context.Context, op *dedupe.Operation, _ OrderPayload) (string, error) {
-	if err := SleepContext(ctx, h.Rand.DurationBelow(15*time.Second)); err != nil {
-		return "", err // nothing has happened yet
-	}
-	if h.Rand.Chance(0.2) {
-		return "", ErrUnclassified
-	}
-	if h.Rand.Chance(0.1) {
-		panic("at random")
-	}
-	_, err := h.Effects.Pay("", op.Key().ID)
-	return "done", err
-}
 
 // UseLookup makes the worker call find for the step of [SingleStepHandler], 30 s after a lease has ended.
 func (h *Harness) UseLookup(find reconcile.LookupFunc) {

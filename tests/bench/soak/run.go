@@ -23,7 +23,6 @@ type Result struct {
 	Plan    RunPlan
 	Samples []ResourceSample
 	Sum     EffectChecksum
-	Sent    int
 }
 
 // drainTimeout is how long the worker may take to finish its backlog after the load ends. It allows for a retry.
@@ -73,7 +72,6 @@ func (r *Result) run(ctx context.Context, queue, topic *contest.Harness) error {
 	}
 	out, ended := w.stop()
 	r.Sum = out.sum
-	r.Sent = s.next
 	for _, one := range out.samples { // Samples from after the load would distort the trend.
 		if one.After <= r.Plan.Duration {
 			r.Samples = append(r.Samples, one)

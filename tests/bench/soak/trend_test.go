@@ -1,9 +1,11 @@
 package soak_test
 
 import (
+	"errors"
 	"math"
 	"math/rand/v2"
 	"testing"
+	"time"
 
 	"github.com/claimonce/claimonce/tests/bench/soak"
 )
@@ -66,5 +68,29 @@ func TestNoTrendInFewSamples(t *testing.T) {
 		if trend := soak.TrendOf(make([]float64, n), 0); trend.Grows {
 			t.Errorf("%d samples: %+v", n, trend)
 		}
+	}
+}
+
+// run is one whose heap is flat and whose goroutines grow by what a sample adds.
+func run(samples, leak int) soak.Result {
+	r := soak.Result{Plan: soak.RunPlan{Duration: time.Hour}}
+	for i := range samples {
+		r.Samples = append(r.Samples, soak.ResourceSample{
+			After: time.Duration(i+1) * time.Second, Heap: 3 << 20, Resident: 30 << 20, Goroutines: 50 + i*leak,
+		})
+	}
+	return r
+}
+
+func TestVerdict(t *testing.T) {
+	t.Parallel()
+	if err := run(100, 0).CheckGrowth(); err != nil {
+		t.Errorf("got %v for a flat run", err)
+	}
+	if err := run(100, 1).CheckGrowth(); !errors.Is(err, soak.ErrGrows) {
+		t.Errorf("got %v for a goroutine left over each second", err)
+	}
+	if err := run(10, 0).CheckGrowth(); err == nil {
+		t.Error("ten samples prove that nothing grows")
 	}
 }
