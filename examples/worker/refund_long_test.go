@@ -12,15 +12,14 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/localstack/localtest"
-	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // The demo replaces the source and the store, so only this test uses those of a copy.
 func TestRunPaysFromTheQueueInTheEnvironment(t *testing.T) {
 	stack := ownStack(t)
-	m := consumertest.Message("refund-17", Refund{Charge: "ch_1", Amount: "687.20", Currency: "CHF"})
-	m.Attributes = append(m.Attributes, queue.Attribute{Name: "Tenant", Value: []byte("acme")})
+	refund := Refund{Charge: "ch_1", Amount: "687.20", Currency: "CHF"}
+	m := consumertest.Message("refund-17", refund, "Tenant", "acme")
 	stack.Send(m, m)
 
 	var bank recordingBank

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/consumertest"
-	"github.com/claimonce/claimonce/queue"
 )
 
 // A recordingBank pays every request.
@@ -25,8 +24,7 @@ func (b *recordingBank) Refund(_ context.Context, _ string, r Refund) (string, e
 func TestBankGetsTheWholeRefundOnce(t *testing.T) {
 	t.Parallel()
 	refund := Refund{Charge: "ch_1", Amount: "687.20", Currency: "CHF"}
-	m := consumertest.Message("refund-17", refund)
-	m.Attributes = append(m.Attributes, queue.Attribute{Name: "Tenant", Value: []byte("acme")})
+	m := consumertest.Message("refund-17", refund, "Tenant", "acme")
 	var bank recordingBank
 	end := consumertest.New(t).Run(config(&bank, time.Minute), m, m)
 	if end != consumertest.Completed || !slices.Equal(bank.paid, []Refund{refund}) {
