@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/ops/admin"
+	"github.com/claimonce/claimonce/ops/compare"
 )
 
 // This file prints the report of the compare command, which checks a provider's statement against the stored records.
@@ -18,20 +18,20 @@ import (
 
 // kindUnknown marks a booked step that is still running or unknown. It is not a discrepancy, so it does not change
 // the exit code.
-const kindUnknown admin.DiscrepancyKind = "unknown"
+const kindUnknown compare.DiscrepancyKind = "unknown"
 
 // discrepancyJSON is a discrepancy as --json prints it. Scripts depend on the JSON names.
 type discrepancyJSON struct {
-	Kind       admin.DiscrepancyKind `json:"kind"`
-	ID         string                `json:"id,omitempty"` // the KEY argument of other commands
-	Tenant     string                `json:"tenant,omitempty"`
-	Key        string                `json:"key,omitempty"`
-	Step       string                `json:"step,omitempty"`
-	Lines      []admin.StatementLine `json:"lines,omitempty"`
-	RecordedID string                `json:"recorded_id,omitempty"` // with --result
+	Kind       compare.DiscrepancyKind `json:"kind"`
+	ID         string                  `json:"id,omitempty"` // the KEY argument of other commands
+	Tenant     string                  `json:"tenant,omitempty"`
+	Key        string                  `json:"key,omitempty"`
+	Step       string                  `json:"step,omitempty"`
+	Lines      []compare.StatementLine `json:"lines,omitempty"`
+	RecordedID string                  `json:"recorded_id,omitempty"` // with --result
 }
 
-func (c *compareCmd) newDiscrepancyJSON(d admin.Discrepancy) discrepancyJSON {
+func (c *compareCmd) newDiscrepancyJSON(d compare.Discrepancy) discrepancyJSON {
 	v := discrepancyJSON{Kind: d.Kind, Tenant: d.Key.Tenant, Key: d.Key.ID, Step: d.Step, Lines: d.Lines}
 	if d.Key.Operation != "" {
 		v.ID = d.Key.StoreID()
@@ -44,7 +44,7 @@ func (c *compareCmd) newDiscrepancyJSON(d admin.Discrepancy) discrepancyJSON {
 
 // printComparison keeps standard output to the discrepancies and the unknown steps if a script reads it.
 // complete is false if the comparison was inconclusive, which must not read as "No discrepancies".
-func (c *compareCmd) printComparison(found admin.Comparison, complete bool) error {
+func (c *compareCmd) printComparison(found compare.Comparison, complete bool) error {
 	if c.asJSON {
 		c.printWhatWasCompared(c.stderr, found)
 		all := slices.Clone(found.Discrepancies)
@@ -64,14 +64,14 @@ func (c *compareCmd) printComparison(found admin.Comparison, complete bool) erro
 	return nil
 }
 
-func noDiscrepanciesText(found admin.Comparison) string {
+func noDiscrepanciesText(found compare.Comparison) string {
 	if found.Unchecked > 0 {
 		return fmt.Sprintf("No discrepancies, but %s could not be checked.", pluralize(found.Unchecked, "step"))
 	}
 	return "No discrepancies."
 }
 
-func (c *compareCmd) printDiscrepancies(w io.Writer, all []admin.Discrepancy) {
+func (c *compareCmd) printDiscrepancies(w io.Writer, all []compare.Discrepancy) {
 	if len(all) == 0 {
 		return
 	}
@@ -95,13 +95,13 @@ func (c *compareCmd) formatBookings(v discrepancyJSON) string {
 	switch {
 	case v.RecordedID != "":
 		return text + "; the record has " + v.RecordedID
-	case v.Kind == admin.Duplicate && len(v.Lines) == 1: // The recorded payment may be in another statement.
+	case v.Kind == compare.Duplicate && len(v.Lines) == 1: // The recorded payment may be in another statement.
 		return text + "; the record has another id"
 	}
 	return text
 }
 
-func (c *compareCmd) lineLocation(line admin.StatementLine) string {
+func (c *compareCmd) lineLocation(line compare.StatementLine) string {
 	if len(c.files) > 1 {
 		return fmt.Sprintf("%d of %s", line.Number, line.File)
 	}
@@ -110,7 +110,7 @@ func (c *compareCmd) lineLocation(line admin.StatementLine) string {
 
 // printWhatWasCompared says what was compared and what was not,
 // so that "no discrepancies" promises no more than it should.
-func (c *compareCmd) printWhatWasCompared(w io.Writer, found admin.Comparison) {
+func (c *compareCmd) printWhatWasCompared(w io.Writer, found compare.Comparison) {
 	lines := pluralize(len(c.statement.Lines), "line")
 	fmt.Fprintf(w, "Read %s and %s of %s. Booked once, as recorded: %s.\n",
 		lines, pluralize(found.InScope, "record"), c.statement.Operation, pluralize(found.Matched, "step"))
@@ -148,10 +148,10 @@ func (c *compareCmd) printWhatWasCompared(w io.Writer, found admin.Comparison) {
 		found.From.UTC().Format(time.RFC3339), found.To.UTC().Format(time.RFC3339))
 }
 
-func (c *compareCmd) printUnrelatedLines(w io.Writer, unrelated []admin.StatementLine) {
+func (c *compareCmd) printUnrelatedLines(w io.Writer, unrelated []compare.StatementLine) {
 	ignored := 0
 	for _, line := range c.statement.Lines {
-		if line.Status == admin.LineIgnored {
+		if line.Status == compare.LineIgnored {
 			ignored++
 		}
 	}
@@ -174,25 +174,25 @@ func (c *compareCmd) printUnrelatedLines(w io.Writer, unrelated []admin.Statemen
 }
 
 // printLegend never advises a new run: a statement that lacks a line does not prove that nothing was paid.
-func (c *compareCmd) printLegend(w io.Writer, found admin.Comparison) {
-	meanings := map[admin.DiscrepancyKind]string{
-		admin.Duplicate: "It took effect more than once. If the provider agrees, keep one booking and reverse the " +
+func (c *compareCmd) printLegend(w io.Writer, found compare.Comparison) {
+	meanings := map[compare.DiscrepancyKind]string{
+		compare.Duplicate: "It took effect more than once. If the provider agrees, keep one booking and reverse the " +
 			"others. Keep the one with the record's id, or the first if the record has no id.",
-		admin.Unexpected: "It took effect, although its record says otherwise. Don't let it run again.",
-		admin.Returned: "A line shows it as declined or returned. That may be the reversal of an extra booking, " +
+		compare.Unexpected: "It took effect, although its record says otherwise. Don't let it run again.",
+		compare.Returned: "A line shows it as declined or returned. That may be the reversal of an extra booking, " +
 			"so pay again only if the provider confirms that no booking of this step stands.",
-		admin.Missing:    "Its record says that it took effect. Ask the provider before you pay it again.",
-		admin.NoRecord:   "Its record was lost or has expired, or it is a second payment or another system's.",
-		admin.Unreadable: "Its record is corrupt or from a newer version, and was not compared.",
+		compare.Missing:    "Its record says that it took effect. Ask the provider before you pay it again.",
+		compare.NoRecord:   "Its record was lost or has expired, or it is a second payment or another system's.",
+		compare.Unreadable: "Its record is corrupt or from a newer version, and was not compared.",
 	}
 	if found.Matched == 0 {
-		meanings[admin.Duplicate] += " But nothing agrees, so check --id first."
-		meanings[admin.NoRecord] += " But nothing agrees, so check --reference and --table first."
+		meanings[compare.Duplicate] += " But nothing agrees, so check --id first."
+		meanings[compare.NoRecord] += " But nothing agrees, so check --reference and --table first."
 	}
 	// A record that an operator has imported lists no steps. --step can name them, but not the items (iterations) of
 	// a step in a loop, so their lines seem to have no record.
 	if found.Imported > 0 {
-		meanings[admin.NoRecord] += " An imported record needs --step, and shows no iterations."
+		meanings[compare.NoRecord] += " An imported record needs --step, and shows no iterations."
 	}
 	fmt.Fprintln(w)
 	for _, d := range found.Discrepancies {
@@ -201,7 +201,7 @@ func (c *compareCmd) printLegend(w io.Writer, found admin.Comparison) {
 			delete(meanings, d.Kind)
 		}
 	}
-	if first := found.Discrepancies[0]; first.Kind != admin.NoRecord {
+	if first := found.Discrepancies[0]; first.Kind != compare.NoRecord {
 		fmt.Fprintf(w, "\nTo see the record's ids, run: %s --result\n"+
 			"To see how it happened, search the console for its key.\n", c.inspectCommand(first.Key))
 	}

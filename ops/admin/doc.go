@@ -44,14 +44,4 @@
 // was made. So a second run of the same list retries nothing twice.
 //
 // To terminate the operations that have used up their attempts, use [Client.PlanExhausted], which needs no list.
-//
-// # Compare a statement
-//
-// [Client.Compare] checks the payments in a provider's statement against the records, and reports each duplicate:
-//
-//	lines, err := admin.ReadStatement("june.csv", file, columns)
-//	found, err := client.Compare(ctx, admin.Statement{Scope: scope, Lines: lines, From: june, To: july})
-//
-// After the records were lost, [FindPaid] says which of a producer's keys the statement has paid. Record those with
-// "claimonce import", as docs/restore.md shows.
 package admin

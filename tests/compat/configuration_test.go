@@ -22,7 +22,7 @@ const configurationPage = "../../docs/configuration.md"
 // notConfiguration lists the structs that have defaults, but configure no part of an application.
 var notConfiguration = []string{
 	// arguments of one call
-	"admin.BatchOptions", "admin.ExhaustedFilter", "admin.KeyList", "admin.Statement", "store.OutboxMessage",
+	"admin.BatchOptions", "admin.ExhaustedFilter", "admin.KeyList", "compare.Statement", "store.OutboxMessage",
 	// test kits
 	"adaptertest.Harness", "storetest.Harness", "awstest.Fault",
 }

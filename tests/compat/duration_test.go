@@ -21,6 +21,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
+	"github.com/claimonce/claimonce/ops/compare"
 	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/memstore"
 	"github.com/claimonce/claimonce/store/postgres/pgaudit"
@@ -32,7 +33,7 @@ var uncheckedDurations = []string{
 	// claimonce reports these.
 	"consumer.Event.", "consumer.TenantLimiter.", "dedupe.Transition.", "dedupe.Reply.", "dedupe/outcome.",
 	"dedupe/reconcile.Event.", "ops/audit.Entry.", "ops/admin.Plan.", "queue.Settlement.", "store.Record.",
-	"ops/admin.ScanProgress.",
+	"ops/compare.ScanProgress.",
 	// Adapters and tests set these.
 	"queue.Capabilities.", "store.Capabilities.", "ops/admin.Redriver.", "adapters/adaptertest.", "localstack/awstest.",
 	"queue.Message.",
@@ -94,7 +95,7 @@ func setShortDurations(ctx context.Context, d time.Duration) map[string]error {
 		req.Header.Set("Idempotency-Key", "k")
 		return errorOf(t.RoundTrip(req)) //nolint:bodyclose // There is no response.
 	}
-	statement := admin.Statement{MaxLatency: d}
+	statement := compare.Statement{MaxLatency: d}
 	statement.Operation = "pay"
 	source := memqueue.New(memqueue.Config{VisibilityTimeout: d}).Source()
 	return map[string]error{
@@ -111,8 +112,8 @@ func setShortDurations(ctx context.Context, d time.Duration) map[string]error {
 		"adapters/sqs.Config.WaitTime":               errorOf(sqs.New(nil, "", sqs.Config{WaitTime: d})),
 		"adapters/idemhttp.Config.DuplicateWait": errorOf(idemhttp.New(memstore.New(),
 			idemhttp.Config{DuplicateWait: d})),
-		"store/dynamo.Config.CallTimeout": errorOf(dynamo.New(nil, "t", dynamo.Config{CallTimeout: d})),
-		"ops/admin.Statement.MaxLatency":  errorOf(new(admin.Client).Compare(ctx, statement)),
+		"store/dynamo.Config.CallTimeout":  errorOf(dynamo.New(nil, "t", dynamo.Config{CallTimeout: d})),
+		"ops/compare.Statement.MaxLatency": errorOf(compare.Run(ctx, nil, statement)),
 
 		"consumer.Route.Timeout": errorOf(consumer.New(consumer.Config{Routes: []consumer.Route{{Timeout: d}}})),
 

@@ -12,7 +12,7 @@ lint_deps() {
   check "a worker changes no version of the user's other libraries" worker_keeps_versions
   # shellcheck disable=SC2046 # one word for each package
   check 'the core compiles from the standard library alone' only "$OWN" $(go list ./dedupe/... | grep -v /keys$) \
-    ./queue ./consumer ./adapters/idemhttp/... ./ops/admin ./ops/console ./ops/audit ./localstack/awstest
+    ./queue ./consumer ./adapters/idemhttp/... ./ops/admin ./ops/compare ./ops/console ./ops/audit ./localstack/awstest
   check 'SQS and DynamoDB compile only the AWS SDK' only "$AWS_SDK" \
     ./adapters/sqs ./adapters/onlambda ./ops/admin/sqsadmin ./store/dynamo ./store/s3blob ./ops/audit/dynamoaudit
   check 'Kafka compiles only franz-go' only "$FRANZ_GO" ./adapters/kafka

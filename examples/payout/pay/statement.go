@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/claimonce/claimonce/ops/admin"
+	"github.com/claimonce/claimonce/ops/compare"
 )
 
 // CompareStatement checks the bank's statement against the worker's records and the payouts table.
@@ -17,13 +17,13 @@ func (s *Service) CompareStatement(ctx context.Context, from, to time.Time) erro
 		return fmt.Errorf("read the statement: %w", err)
 	}
 	var problems []error
-	statement := admin.Statement{Scope: admin.Scope{Operation: Operation}, From: from, To: to, MaxLatency: s.MaxLatency}
+	statement := compare.Statement{Scope: compare.Scope{Operation: Operation}, From: from, To: to, MaxLatency: s.MaxLatency}
 	for i, t := range transfers {
 		// A record says only that a transfer was ordered, so a failed transfer is an ordinary line here.
-		statement.Lines = append(statement.Lines, admin.StatementLine{Number: i + 1, Reference: t.Reference, ID: t.ID})
+		statement.Lines = append(statement.Lines, compare.StatementLine{Number: i + 1, Reference: t.Reference, ID: t.ID})
 		problems = append(problems, s.compareWithTable(ctx, t))
 	}
-	comparison, err := (&admin.Client{Dedupe: s.Dedupe}).Compare(ctx, statement)
+	comparison, err := compare.Run(ctx, s.Dedupe, statement)
 	for _, d := range comparison.Discrepancies {
 		problem := fmt.Errorf("%s: order %q", d.Kind, d.Key.ID)
 		for _, line := range d.Lines {

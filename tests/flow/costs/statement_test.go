@@ -18,6 +18,7 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/ops/admin"
+	"github.com/claimonce/claimonce/ops/compare"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -78,17 +79,17 @@ func compareRefunds(tb testing.TB, client *dedupe.Client, refunds int) {
 		}
 		export.CloseWithError(w.Flush())
 	}()
-	lines, err := admin.ReadStatement("export", file, admin.StatementColumns{
-		Reference: "reference", ID: "id", Statuses: map[string]admin.LineStatus{"amount=negative": admin.LinePaid},
+	lines, err := compare.ReadStatement("export", file, compare.StatementColumns{
+		Reference: "reference", ID: "id", Statuses: map[string]compare.LineStatus{"amount=negative": compare.LinePaid},
 	})
 	if err != nil {
 		tb.Fatal(err)
 	}
 	adminClient := admin.Client{Dedupe: client}
-	statement := admin.Statement{Scope: admin.Scope{Operation: "refund"}, Lines: lines, ScanRate: math.Inf(1)}
-	found, err := adminClient.Compare(tb.Context(), statement)
+	statement := compare.Statement{Scope: compare.Scope{Operation: "refund"}, Lines: lines, ScanRate: math.Inf(1)}
+	found, err := compare.Run(tb.Context(), adminClient.Dedupe, statement)
 	// Without a period, it must keep each step that has no line. That takes the most memory.
-	if !errors.Is(err, admin.ErrInconclusive) || found.Matched != refunds-1 || len(found.Discrepancies) != 1 {
+	if !errors.Is(err, compare.ErrInconclusive) || found.Matched != refunds-1 || len(found.Discrepancies) != 1 {
 		tb.Fatalf("got %d agreed, %d differences and %v; want all but one agreed",
 			found.Matched, len(found.Discrepancies), err)
 	}

@@ -1,7 +1,7 @@
 // Package runbooks tries every order of deliveries, faults, operators' decisions and one restore for one key, up to a
 // bound. It checks that an operator who follows the runbooks never causes a second payment or a false status.
 //
-// It runs the real engine, rules, reconciler, admin.Client, redrive preview, dedupe.StatusOf and admin.FindPaid.
+// It runs the real engine, rules, reconciler, admin.Client, redrive preview, dedupe.StatusOf and compare.FindPaid.
 // The provider, the customer and the operators are models. Events don't overlap: package modelcheck covers races.
 // There is no expiry, deploy or second restore, and the provider's statement is up to date.
 //

@@ -9,7 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/ops/admin"
+	"github.com/claimonce/claimonce/ops/compare"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -86,10 +86,10 @@ func (p *providerState) reverseAll() {
 
 // statement lists the payments that still stand, without the oldest skip payments. After a restore, the operator
 // reads it to find the lost payments. skip models a statement that begins at the backup.
-func (p *providerState) statement(skip int) (lines []admin.StatementLine) {
+func (p *providerState) statement(skip int) (lines []compare.StatementLine) {
 	for i, paid := range p.payments[skip:] {
 		if !paid.reversed {
-			lines = append(lines, admin.StatementLine{Number: i + 1, Reference: paid.key, ID: paid.id})
+			lines = append(lines, compare.StatementLine{Number: i + 1, Reference: paid.key, ID: paid.id})
 		}
 	}
 	return lines

@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/triage"
-	"github.com/claimonce/claimonce/ops/admin"
+	"github.com/claimonce/claimonce/ops/compare"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -100,8 +100,8 @@ func isImportedAsCompleted(rec *store.Record) bool {
 
 // importPayments finds what was paid, and records it (parts 3 and 4 of the guide).
 func (m *model) importPayments(lost *store.Record, skip int) {
-	orders := []admin.RequestedOperation{{Key: m.key, Steps: m.steps}}
-	found := must(admin.FindPaid(orders, m.provider.statement(skip)))
+	orders := []compare.RequestedOperation{{Key: m.key, Steps: m.steps}}
+	found := must(compare.FindPaid(orders, m.provider.statement(skip)))
 	// The statement shows only some of the steps, or has lines that need an explanation, such as a duplicate.
 	needsOperator := len(found.Partial) > 0 || len(found.Discrepancies) > 0
 	switch {

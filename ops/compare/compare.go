@@ -1,4 +1,4 @@
-package admin
+package compare
 
 import (
 	"cmp"
@@ -12,22 +12,15 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/idempotency/tablescan"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
+	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 )
-
-// This file is the API for reconciling a provider's statement, such as a bank's CSV export, with the stored records. It
-// finds payments that were made twice, never made, or made without a record.
-//
-// The unit of comparison is the step: one call to the provider (dedupe.Step). A step in a loop has one iteration per
-// item, named like "pay/line-7". A line of the statement belongs to a step if it contains the step's downstream key,
-// the idempotency key that the provider was given, or the id that the provider returned. The cell that should hold the
-// key is the line's reference. A step can have had several keys, because some retries get a new one.
 
 // defaultMaxLatency suits a provider that books a request as it responds.
 const defaultMaxLatency = time.Hour
 
 // ErrInconclusive means that a comparison could not check all that it was asked to. The error says what to change.
-var ErrInconclusive = errors.New("admin: the comparison is inconclusive")
+var ErrInconclusive = errors.New("compare: the comparison is inconclusive")
 
 func inconclusiveError(gaps []string) error {
 	if len(gaps) == 0 {
@@ -36,7 +29,12 @@ func inconclusiveError(gaps []string) error {
 	return fmt.Errorf("%w:\n  - %s", ErrInconclusive, strings.Join(gaps, "\n  - "))
 }
 
-// A Statement lists the payments that providers have made, for [Client.Compare].
+// A Scope selects records. An empty field matches everything.
+type Scope struct{ Tenant, Operation string }
+
+func (s Scope) contains(k dedupe.Key) bool { return triage.Scope(s).Contains(k) }
+
+// A Statement lists the payments that providers have made, for [Run].
 type Statement struct {
 	Scope // Operation is required. An empty Tenant selects all tenants.
 
@@ -48,7 +46,7 @@ type Statement struct {
 	// The default is each step that a line belongs to, or all steps if there is none.
 	Steps []string
 	// From and To say that the lines are complete from From until before To. Only a step in that period can be missing.
-	// Without both, Compare guesses a period from the lines' records, and returns [ErrInconclusive].
+	// Without both, Run guesses a period from the lines' records, and returns [ErrInconclusive].
 	From, To time.Time
 	// MaxLatency is how long a request can take to show in a statement. Raise it if the provider books in batches, or
 	// recent payments are reported as missing.
@@ -61,7 +59,7 @@ type Statement struct {
 	//
 	// The default is 5,000, or more on on-demand DynamoDB.
 	ScanRate float64
-	// Progress, if set, is called before the scan, and after each page or error, on the goroutine that called Compare.
+	// Progress, if set, is called before the scan, and after each page or error, on the goroutine that called Run.
 	Progress func(ScanProgress)
 }
 
@@ -100,7 +98,7 @@ type Discrepancy struct {
 	RecordedID string
 }
 
-// A Comparison is the result of [Client.Compare].
+// A Comparison is the result of [Run].
 type Comparison struct {
 	Discrepancies []Discrepancy // by kind, and then by key
 
@@ -131,22 +129,22 @@ type Comparison struct {
 	Imported int // those of InScope that an operator has imported. They lack steps, so lines of loops are NoRecord.
 }
 
-// Compare checks a provider's statement against the records, and changes nothing. It matches each line to a step by its
+// Run checks a provider's statement against the records, and changes nothing. It matches each line to a step by its
 // downstream key, or else by the provider's id. Get the statement first, so that no line is newer than its record.
 //
-// Statement and records agree only if there is no error and no discrepancy. If Compare could check too little, it
+// Statement and records agree only if there is no error and no discrepancy. If Run could check too little, it
 // returns [ErrInconclusive] with the discrepancies that it has found, and the error says what to change. For example,
 // the statement may lack a period, or a line's [LineStatus]. See docs/reconciliation.md.
 //
-// Compare scans the whole store once. On DynamoDB that costs half a read unit for each 4 KiB. Once the scan has begun,
+// Run scans the whole store once. On DynamoDB that costs half a read unit for each 4 KiB. Once the scan has begun,
 // it retries errors for ten minutes. Memory grows with the lines and the discrepancies, and a large table also needs
 // space in [os.TempDir].
-func (c *Client) Compare(ctx context.Context, s Statement) (Comparison, error) {
+func Run(ctx context.Context, client *dedupe.Client, s Statement) (Comparison, error) {
 	if err := s.validate(); err != nil {
 		return Comparison{}, err
 	}
 	s.MaxLatency = cmp.Or(s.MaxLatency, defaultMaxLatency)
-	eng := engine.FromClient(c.Dedupe)
+	eng := engine.FromClient(client)
 	run := newStatementComparer(s, eng.Now(), eng.Rules().MaxClockSkew)
 	defer run.close()
 	opts := tablescan.Options{Rate: s.ScanRate}
@@ -169,13 +167,13 @@ func (c *Client) Compare(ctx context.Context, s Statement) (Comparison, error) {
 func (s Statement) validate() error {
 	switch {
 	case s.Operation == "":
-		return errors.New("admin: name the operation whose records to compare")
+		return errors.New("compare: name the operation whose records to compare")
 	case s.MaxLatency < 0:
-		return errors.New("admin: MaxLatency must not be negative")
+		return errors.New("compare: MaxLatency must not be negative")
 	case s.ScanRate < 0:
-		return errors.New("admin: ScanRate must not be negative")
+		return errors.New("compare: ScanRate must not be negative")
 	case !s.To.IsZero() && !s.From.Before(s.To):
-		return errors.New("admin: the period must begin before it ends")
+		return errors.New("compare: the period must begin before it ends")
 	}
-	return configcheck.CheckMissingTimeUnit("admin: MaxLatency", s.MaxLatency, time.Millisecond)
+	return configcheck.CheckMissingTimeUnit("compare: MaxLatency", s.MaxLatency, time.Millisecond)
 }

@@ -1,4 +1,4 @@
-package admin
+package compare
 
 import (
 	"fmt"
@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
 )
 
-// This file handles the edges of the period that a provider's statement covers, for Client.Compare. A provider books a
+// This file handles the edges of the period that a provider's statement covers, for Run. A provider books a
 // request up to MaxLatency late, and the attempts of one step (one call to the provider) can span days. So a payment
 // near an edge may be in a neighboring statement, where this comparison cannot see it.
 //

@@ -1,4 +1,4 @@
-package admin_test
+package compare_test
 
 import (
 	"slices"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/admin"
+	"github.com/claimonce/claimonce/ops/compare"
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
@@ -20,12 +21,12 @@ func TestOnlyAnOrderWithAllItsStepsIsPaid(t *testing.T) {
 		for _, pay := range []stepEffect{newKey, newKey, d.book} {
 			d.deliver("rekeyed", hold, step{"pay/x", pay})
 		}
-		var orders []admin.RequestedOperation
+		var orders []compare.RequestedOperation
 		for _, id := range []string{"paid", "twice", "half", "never", "rekeyed"} {
-			orders = append(orders, admin.RequestedOperation{Key: d.key(id), Steps: []string{"hold", "pay/x", "pay/x"}})
+			orders = append(orders, compare.RequestedOperation{Key: d.key(id), Steps: []string{"hold", "pay/x", "pay/x"}})
 		}
 
-		got := must(admin.FindPaid(orders, append(d.Lines, d.Lines...)))
+		got := must(compare.FindPaid(orders, append(d.Lines, d.Lines...)))
 		if want := []dedupe.Key{d.key("paid"), d.key("twice"), d.key("rekeyed")}; !slices.Equal(got.Paid, want) {
 			t.Errorf("got the paid keys %v, want %v", got.Paid, want)
 		}
@@ -44,7 +45,7 @@ func TestOnlyAnOrderWithAllItsStepsIsPaid(t *testing.T) {
 
 func TestAnOrderWithoutStepsIsRejected(t *testing.T) {
 	t.Parallel()
-	if got, err := admin.FindPaid([]admin.RequestedOperation{{Key: key}}, nil); err == nil {
+	if got, err := compare.FindPaid([]compare.RequestedOperation{{Key: key}}, nil); err == nil {
 		t.Errorf("got %+v, want an error", got)
 	}
 }
@@ -55,10 +56,10 @@ func TestAnExportWithoutAnyKeyNeedsAnOperator(t *testing.T) {
 	onADay(t, func(d *day) {
 		d.refund("a", d.book)
 		d.refund("b", d.book)
-		d.Lines[1] = admin.StatementLine{File: "other-bank.csv", Reference: "Refund", ID: "re_2"}
+		d.Lines[1] = compare.StatementLine{File: "other-bank.csv", Reference: "Refund", ID: "re_2"}
 		steps := []string{"pay"}
-		orders := []admin.RequestedOperation{{Key: d.key("a"), Steps: steps}, {Key: d.key("b"), Steps: steps}}
-		if got, want := inWords(must(admin.FindPaid(orders, d.Lines)).Discrepancies), "no_record re_2"; got != want {
+		orders := []compare.RequestedOperation{{Key: d.key("a"), Steps: steps}, {Key: d.key("b"), Steps: steps}}
+		if got, want := inWords(must(compare.FindPaid(orders, d.Lines)).Discrepancies), "no_record re_2"; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	})
@@ -80,10 +81,10 @@ func TestThePaymentOfARetriedImportIsFoundAfterASecondRestore(t *testing.T) {
 			d.use(memstore.New())
 
 			d.Steps = []string{"pay"}
-			orders := []admin.RequestedOperation{
+			orders := []compare.RequestedOperation{
 				{Key: d.key("plain"), Steps: d.Steps}, {Key: d.key("a"), Steps: d.Steps},
 			}
-			if got := must(admin.FindPaid(orders, d.Lines)); len(got.Paid) != 2 || len(got.Discrepancies) > 0 {
+			if got := must(compare.FindPaid(orders, d.Lines)); len(got.Paid) != 2 || len(got.Discrepancies) > 0 {
 				d.t.Errorf("%+v: got %+v, want two paid orders", c, got)
 			}
 			d.importKey("plain")
@@ -104,8 +105,8 @@ func TestTheRetryOfARightImportShowsAsASecondPayment(t *testing.T) {
 		d.decide("a", admin.ActionTerminate)
 		d.decide("a", admin.ActionAllowRetry)
 		d.refund("a", d.book)
-		paid := must(admin.FindPaid([]admin.RequestedOperation{{Key: d.key("a"), Steps: []string{"pay"}}}, d.Lines))
-		for _, found := range [][]admin.Discrepancy{paid.Discrepancies, d.compare().Discrepancies} {
+		paid := must(compare.FindPaid([]compare.RequestedOperation{{Key: d.key("a"), Steps: []string{"pay"}}}, d.Lines))
+		for _, found := range [][]compare.Discrepancy{paid.Discrepancies, d.compare().Discrepancies} {
 			if got, want := inWords(found), "duplicate a pay re_1 re_2"; got != want {
 				d.t.Errorf("got %q, want %q", got, want)
 			}

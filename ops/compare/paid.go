@@ -1,4 +1,4 @@
-package admin
+package compare
 
 import (
 	"fmt"
@@ -59,12 +59,12 @@ func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, e
 	booked := make([][][]lineKeyMatch, len(ops)) // the lines of each step of each operation
 	for i, op := range ops {
 		if slices.ContainsFunc(op.Steps, op.isCompensation) {
-			return PaymentReport{}, fmt.Errorf("admin: the operation %v has a step that is a compensation too",
+			return PaymentReport{}, fmt.Errorf("compare: the operation %v has a step that is a compensation too",
 				op.Key)
 		}
 		// With no step to find, the operation would be reported as paid.
 		if len(op.Steps) == 0 {
-			return PaymentReport{}, fmt.Errorf("admin: the operation %v has no steps; name them all", op.Key)
+			return PaymentReport{}, fmt.Errorf("compare: the operation %v has no steps; name them all", op.Key)
 		}
 		booked[i] = make([][]lineKeyMatch, len(op.allSteps()))
 	}

@@ -1,4 +1,4 @@
-package admin
+package compare
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Client.Compare matches the lines of a provider's statement to steps (provider calls) by the idempotency key that each
+// Run matches the lines of a provider's statement to steps (provider calls) by the idempotency key that each
 // step sent. Some records no longer show all their steps and keys: failures and retries drop steps, and an imported
 // record never had any. Their payments would seem to have no record.
 //

@@ -1,4 +1,4 @@
-package admin_test
+package compare_test
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/admin"
+	"github.com/claimonce/claimonce/ops/compare"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -68,7 +69,7 @@ func TestCompareFindsEachSecondEffect(t *testing.T) {
 		}},
 		{"only one of two exports has keys", "no_record re_1", func(d *day) {
 			d.refund("a", d.retries)
-			d.Lines = []admin.StatementLine{{File: "bank.csv", ID: "re_1"}, {File: "bank.csv", ID: "re_2"}}
+			d.Lines = []compare.StatementLine{{File: "bank.csv", ID: "re_1"}, {File: "bank.csv", ID: "re_2"}}
 			d.refund("b", d.book)
 			d.refund("c", d.book)
 		}},
@@ -160,7 +161,7 @@ func TestCompareFindsOtherDiscrepancies(t *testing.T) {
 		}},
 		{"no line has a key, and one has an unknown id", "no_record re_9", func(d *day) {
 			d.refund("a", d.book)
-			d.Lines = []admin.StatementLine{{ID: "re_1"}, {ID: "re_9"}}
+			d.Lines = []compare.StatementLine{{ID: "re_1"}, {ID: "re_9"}}
 		}},
 		{"the gravest comes first", "duplicate c pay re_1 re_2; missing a pay; missing b pay", func(d *day) {
 			d.refund("b", swallow)
@@ -180,11 +181,11 @@ func TestCompareRaisesNoFalseAlarm(t *testing.T) {
 		{"a decline", "", func(d *day) { d.refund("a", returns("", dedupe.Permanent(errLost))) }},
 		{"a declined line under an earlier key", "", func(d *day) {
 			d.refund("a", d.booksAnd(dedupe.RetryWithNewKey(errLost)), d.book)
-			d.Lines[0].Status = admin.LineDeclined
+			d.Lines[0].Status = compare.LineDeclined
 		}},
 		{"a declined line, as recorded", "", func(d *day) {
 			d.refund("a", d.booksAnd(dedupe.Permanent(errLost)))
-			d.Lines[0].Status = admin.LineDeclined
+			d.Lines[0].Status = compare.LineDeclined
 		}},
 		{"many new keys", "", func(d *day) {
 			d.refund("a", append(slices.Repeat([]stepEffect{newKey}, 9), d.book)...)
@@ -214,7 +215,7 @@ func TestCompareRaisesNoFalseAlarm(t *testing.T) {
 			d.refund("a", d.book)
 			key := d.Lines[0].Reference
 			for _, reference := range []string{key, strings.ToUpper(key), ""} {
-				d.Lines = append(d.Lines, admin.StatementLine{Reference: reference, ID: "RE_1"})
+				d.Lines = append(d.Lines, compare.StatementLine{Reference: reference, ID: "RE_1"})
 			}
 		}},
 		{"a spreadsheet drops the zeros before an id", "", func(d *day) {
@@ -226,12 +227,12 @@ func TestCompareRaisesNoFalseAlarm(t *testing.T) {
 		}},
 		{"Sunday's export has only a fee", "", func(d *day) {
 			d.refund("a", d.book)
-			d.Lines = append(d.Lines, admin.StatementLine{File: "sunday.csv", ID: "fee_1"})
+			d.Lines = append(d.Lines, compare.StatementLine{File: "sunday.csv", ID: "fee_1"})
 		}},
 		{"a payment by hand and a fee", "", func(d *day) {
 			d.refund("a", d.book)
 			d.refund("b", returns("re_9", nil))
-			d.Lines = append(d.Lines, admin.StatementLine{ID: "re_9"}, admin.StatementLine{ID: "fee_1"})
+			d.Lines = append(d.Lines, compare.StatementLine{ID: "re_9"}, compare.StatementLine{ID: "fee_1"})
 		}},
 		{"the reference is another system's UUID", "", func(d *day) {
 			d.refund("a", d.book)
@@ -252,7 +253,7 @@ func TestCompareFindsAKeyInAnySpelling(t *testing.T) {
 	} {
 		onADay(t, func(d *day) {
 			d.refund("a", d.book)
-			d.Lines[0] = admin.StatementLine{Reference: spell(d.Lines[0].Reference)}
+			d.Lines[0] = compare.StatementLine{Reference: spell(d.Lines[0].Reference)}
 			if found := d.compare(); found.Matched != 1 || len(found.Discrepancies) > 0 {
 				t.Errorf("%s: got %+v, want it to agree", d.Lines[0].Reference, found)
 			}
@@ -265,8 +266,8 @@ func TestAWrappedKeyWithoutARecordDiffersButARowOfNumbersDoesNot(t *testing.T) {
 	onADay(t, func(d *day) {
 		d.refund("a", d.book)
 		d.Lines = append(d.Lines,
-			admin.StatementLine{Reference: "0b0e8f2c11114222 8333444455556666", ID: "stray"},
-			admin.StatementLine{Reference: "Charges DE89370400444532813000 20000101 1250", ID: "fee"})
+			compare.StatementLine{Reference: "0b0e8f2c11114222 8333444455556666", ID: "stray"},
+			compare.StatementLine{Reference: "Charges DE89370400444532813000 20000101 1250", ID: "fee"})
 		if got, want := inWords(d.compare().Discrepancies), "no_record stray"; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
@@ -292,11 +293,11 @@ func TestARunningStepIsUnresolved(t *testing.T) {
 		onADay(t, func(d *day) {
 			d.recovery = recovery
 			d.Steps = []string{"pay"}
-			var found admin.Comparison
+			var found compare.Comparison
 			d.refund("a", func(ctx context.Context, key string) (string, error) {
 				id, _ := d.book(ctx, key)
 				d.To = time.Now()
-				found = must(d.client.Compare(ctx, d.Statement))
+				found = must(compare.Run(ctx, d.client.Dedupe, d.Statement))
 				return id, nil
 			})
 			if len(found.Unresolved) != 1 || len(found.Discrepancies) > 0 {
@@ -367,19 +368,19 @@ func TestCompareAccountsForLinesThatAreNotItsOwn(t *testing.T) {
 	t.Parallel()
 	onADay(t, func(d *day) {
 		d.Tenant = "acme"
-		for _, d.scope = range []admin.Scope{
+		for _, d.scope = range []compare.Scope{
 			{Tenant: "acme", Operation: "refund"},
 			{Tenant: "other", Operation: "refund"},
 			{Tenant: "acme", Operation: "charge"},
 		} {
 			d.refund("a", d.book)
 		}
-		fee := admin.StatementLine{Number: 4, Reference: "monthly fee", ID: "fee_1"}
+		fee := compare.StatementLine{Number: 4, Reference: "monthly fee", ID: "fee_1"}
 		d.Lines = append(d.Lines, fee)
 		found := d.compare()
-		want := map[admin.Scope]int{{Tenant: "other", Operation: "refund"}: 1, {Operation: "charge"}: 1}
+		want := map[compare.Scope]int{{Tenant: "other", Operation: "refund"}: 1, {Operation: "charge"}: 1}
 		if len(found.Discrepancies) > 0 || found.Matched != 1 || found.Scanned != 3 ||
-			!maps.Equal(found.OutOfScope, want) || !slices.Equal(found.UnrelatedLines, []admin.StatementLine{fee}) {
+			!maps.Equal(found.OutOfScope, want) || !slices.Equal(found.UnrelatedLines, []compare.StatementLine{fee}) {
 			t.Errorf("got %+v, want one line that agrees, the fee, and %v", found, want)
 		}
 	})
@@ -417,7 +418,7 @@ func TestHalfAScanGivesNoVerdict(t *testing.T) {
 		}})
 		d.refund("a", d.book)
 		d.refund("b", d.book)
-		found, err := d.client.Compare(d.t.Context(), d.Statement)
+		found, err := compare.Run(d.t.Context(), d.client.Dedupe, d.Statement)
 		if !errors.Is(err, errDown) || found.Discrepancies != nil {
 			t.Errorf("got %+v and %v, want only the store's error", found, err)
 		}
@@ -440,13 +441,13 @@ func TestACorruptRecordIsADiscrepancy(t *testing.T) {
 func TestCompareRejectsAnImpossibleStatement(t *testing.T) {
 	t.Parallel()
 	onADay(t, func(d *day) {
-		for _, s := range []admin.Statement{
+		for _, s := range []compare.Statement{
 			{},
 			{Scope: d.scope, MaxLatency: -1},
 			{Scope: d.scope, ScanRate: -1},
 			{Scope: d.scope, From: d.To, To: d.To},
 		} {
-			if _, err := d.client.Compare(t.Context(), s); err == nil {
+			if _, err := compare.Run(t.Context(), d.client.Dedupe, s); err == nil {
 				t.Errorf("%+v: got no error", s)
 			}
 		}
@@ -461,8 +462,8 @@ func TestAStatementThatCouldHideAPaymentIsRejected(t *testing.T) {
 		"reference;id\n" + key + ";1,23457E+15\n":                   "line 2: a spreadsheet has rounded",
 		"reference,id\n" + key + ",1.2E+11\n":                       "line 2: a spreadsheet has rounded",
 	} {
-		columns := admin.StatementColumns{Reference: "reference", ID: "id"}
-		lines, err := admin.ReadStatement("may.csv", strings.NewReader(text), columns)
+		columns := compare.StatementColumns{Reference: "reference", ID: "id"}
+		lines, err := compare.ReadStatement("may.csv", strings.NewReader(text), columns)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v and %v, want %q", text, lines, err, want)
 		}

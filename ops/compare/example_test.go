@@ -1,4 +1,4 @@
-package admin_test
+package compare_test
 
 import (
 	"context"
@@ -10,21 +10,20 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/ops/admin"
+	"github.com/claimonce/claimonce/ops/compare"
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
 func checkRefunds(ctx context.Context, deduper *dedupe.Client, export io.Reader, from, to time.Time) error {
-	lines, err := admin.ReadStatement("export", export, admin.StatementColumns{
+	lines, err := compare.ReadStatement("export", export, compare.StatementColumns{
 		Reference: "reference", ID: "id",
-		Statuses: map[string]admin.LineStatus{"status=paid": admin.LinePaid, "status=failed": admin.LineDeclined},
+		Statuses: map[string]compare.LineStatus{"status=paid": compare.LinePaid, "status=failed": compare.LineDeclined},
 	})
 	if err != nil {
 		return err
 	}
-	client := &admin.Client{Dedupe: deduper}
-	found, err := client.Compare(ctx, admin.Statement{
-		Scope: admin.Scope{Operation: "refund"}, Lines: lines, From: from, To: to,
+	found, err := compare.Run(ctx, deduper, compare.Statement{
+		Scope: compare.Scope{Operation: "refund"}, Lines: lines, From: from, To: to,
 	})
 	// With ErrInconclusive, there may be discrepancies too.
 	for _, d := range found.Discrepancies {
@@ -34,7 +33,7 @@ func checkRefunds(ctx context.Context, deduper *dedupe.Client, export io.Reader,
 }
 
 // A client that retries by itself has paid a refund twice. The nightly check notices.
-func ExampleClient_Compare() {
+func ExampleRun() {
 	ctx, key := context.Background(), dedupe.Key{Operation: "refund", ID: "order-17"}
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {

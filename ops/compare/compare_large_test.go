@@ -1,4 +1,4 @@
-package admin_test
+package compare_test
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
-	"github.com/claimonce/claimonce/ops/admin"
+	"github.com/claimonce/claimonce/ops/compare"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -29,7 +29,7 @@ func TestTheOrderOfRecordsDecidesNothing(t *testing.T) {
 		{"two records with the id of a line whose key is unknown", "missing b pay", func(d *day) {
 			d.refund("a", returns("re_1", nil))
 			d.refund("b", returns("re_1", nil))
-			d.Lines = []admin.StatementLine{{
+			d.Lines = []compare.StatementLine{{
 				Reference: store.Record{Key: d.key("c")}.DownstreamKey("pay", 0), ID: "re_1",
 			}}
 		}},
@@ -66,7 +66,7 @@ func (d *day) compareAmongFailures(thousands int) {
 	d.deliver("b", step{"pay", returns("re_9", nil)}, step{"hold", returns("", errLost)})
 	d.use(padded{engine.FromClient(d.client.Dedupe).Store(), thousands})
 	time.Sleep(24 * time.Hour)
-	found := must(d.client.Compare(d.t.Context(), d.Statement))
+	found := must(compare.Run(d.t.Context(), d.client.Dedupe, d.Statement))
 	if got, want := inWords(found.Discrepancies), "unexpected a pay re_1; missing b pay"; got != want {
 		d.t.Errorf("got %q, want %q", got, want)
 	}
@@ -77,7 +77,7 @@ func TestCompareNeedsNoMoreMemoryForALargerTable(t *testing.T) {
 	basetest.SkipIfShort(t)
 	onADay(t, func(d *day) {
 		var heaps []int64
-		d.Progress = func(p admin.ScanProgress) {
+		d.Progress = func(p compare.ScanProgress) {
 			if thousands := p.Scanned / 1000; thousands == 50 || thousands == 250 {
 				var memory runtime.MemStats
 				runtime.GC()

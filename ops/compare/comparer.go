@@ -1,4 +1,4 @@
-package admin
+package compare
 
 import (
 	"cmp"
@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A statementComparer is one run of [Client.Compare], which checks a provider's statement against a scan of all records
+// A statementComparer is one run of [Run], which checks a provider's statement against a scan of all records
 // to find duplicate and missing payments. It sees each record once, in any order. For each step, which is one call to
 // the provider, it compares the recorded outcome with the payments that the provider has booked.
 //
@@ -94,7 +94,7 @@ func newStatementComparer(s Statement, now time.Time, skew time.Duration) *state
 func (c *statementComparer) reportUnreadableRecord(id string, _ error) {
 	key, err := store.ParseStoreID(id)
 	// An empty id is a record whose key is unreadable: it may be in the scope.
-	if id == "" || err == nil && c.Contains(key) {
+	if id == "" || err == nil && c.contains(key) {
 		c.result.Discrepancies = append(c.result.Discrepancies, Discrepancy{Kind: Unreadable, Key: key})
 	}
 }
@@ -124,7 +124,7 @@ func (c *statementComparer) compareScanPage(_ context.Context, page store.Page) 
 }
 
 func (c *statementComparer) addRecord(rec *store.Record, mentioned bool) {
-	if !c.Contains(rec.Key) {
+	if !c.contains(rec.Key) {
 		if mentioned {
 			c.matchOutOfScopeLines(rec)
 		}

@@ -1,4 +1,4 @@
-package admin
+package compare
 
 import (
 	"encoding/gob"
@@ -12,7 +12,7 @@ import (
 // spoolBufferSize is how many items a diskSpillList keeps in memory.
 const spoolBufferSize = 20_000
 
-// A diskSpillList is a list that overflows into a temporary file, so that [Client.Compare] can scan a table that does
+// A diskSpillList is a list that overflows into a temporary file, so that [Run] can scan a table that does
 // not fit in memory. Where no file can be created, as in a read-only container, the list stays in memory. Only T's
 // exported fields are kept. The zero value is an empty list.
 type diskSpillList[T any] struct {
@@ -47,7 +47,7 @@ func (s *diskSpillList[T]) createFile() {
 
 func (s *diskSpillList[T]) setError(err error) {
 	if err != nil && s.err == nil {
-		s.err = fmt.Errorf("admin: a temporary file failed; set TMPDIR to a directory with free space: %w", err)
+		s.err = fmt.Errorf("compare: a temporary file failed; set TMPDIR to a directory with free space: %w", err)
 	}
 }
 

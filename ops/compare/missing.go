@@ -1,4 +1,4 @@
-package admin
+package compare
 
 import (
 	"maps"
@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file is the part of Client.Compare that finds missing payments: a record says that a step (one call to the
+// This file is the part of Run that finds missing payments: a record says that a step (one call to the
 // provider) took effect, but the provider's statement has no line for it.
 
 // A stepMissingFromStatement is a candidate for a [Missing] discrepancy. A step from another day, or one that calls

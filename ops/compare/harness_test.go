@@ -1,4 +1,4 @@
-package admin_test
+package compare_test
 
 import (
 	"context"
@@ -18,19 +18,32 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/compare"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
+func TestMain(m *testing.M) {
+	slog.SetDefault(slog.New(slog.DiscardHandler))
+	m.Run()
+}
+
 var errLost = errors.New("the response is lost")
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
 
 // A day has a bank that ignores keys, and writes a statement. It lasts from midnight to midnight, in fake time.
 type day struct {
-	admin.Statement
+	compare.Statement
 
 	t        *testing.T
 	client   *admin.Client
-	scope    admin.Scope // of the next deliveries
+	scope    compare.Scope // of the next deliveries
 	recovery dedupe.Recovery
 	blind    bool // The lookup function says "not found" to everything.
 	serial   int
@@ -48,9 +61,9 @@ type step struct {
 func onADay(t *testing.T, scenario func(d *day)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		d := &day{t: t, scope: admin.Scope{Operation: "refund"}}
+		d := &day{t: t, scope: compare.Scope{Operation: "refund"}}
 		now := time.Now()
-		d.Statement = admin.Statement{Scope: d.scope, From: now.AddDate(0, 0, -1), To: now.AddDate(0, 0, 1)}
+		d.Statement = compare.Statement{Scope: d.scope, From: now.AddDate(0, 0, -1), To: now.AddDate(0, 0, 1)}
 		d.recovery = reconcile.Lookup(time.Minute, reconcile.Step("pay", d.find), reconcile.Step("hold", d.find))
 		d.use(memstore.New())
 		time.Sleep(time.Hour)
@@ -70,7 +83,7 @@ func (d *day) key(id string) dedupe.Key {
 func (d *day) book(_ context.Context, key string) (string, error) {
 	d.serial++
 	id := fmt.Sprint("re_", d.serial)
-	d.Lines = append(d.Lines, admin.StatementLine{Number: d.serial, Reference: key, ID: id})
+	d.Lines = append(d.Lines, compare.StatementLine{Number: d.serial, Reference: key, ID: id})
 	return id, nil
 }
 
@@ -93,7 +106,7 @@ func returns(id string, err error) stepEffect {
 }
 
 func (d *day) find(_ context.Context, q reconcile.Query) (string, bool, error) {
-	i := slices.IndexFunc(d.Lines, func(l admin.StatementLine) bool { return l.Reference == q.DownstreamKey })
+	i := slices.IndexFunc(d.Lines, func(l compare.StatementLine) bool { return l.Reference == q.DownstreamKey })
 	if i < 0 || d.blind {
 		return "", false, nil
 	}
@@ -129,10 +142,10 @@ func (d *day) decide(id string, action admin.Action) {
 }
 
 // compare runs after the day's end.
-func (d *day) compare() admin.Comparison {
+func (d *day) compare() compare.Comparison {
 	time.Sleep(24 * time.Hour)
-	found, err := d.client.Compare(d.t.Context(), d.Statement)
-	hasGap := errors.Is(err, admin.ErrInconclusive) && strings.Contains(err.Error(), d.gap)
+	found, err := compare.Run(d.t.Context(), d.client.Dedupe, d.Statement)
+	hasGap := errors.Is(err, compare.ErrInconclusive) && strings.Contains(err.Error(), d.gap)
 	if d.gap == "" && err != nil || d.gap != "" && !hasGap {
 		d.t.Errorf("got the error %v, want %q", err, d.gap)
 	}
@@ -156,11 +169,11 @@ func (s shuffled) Describe() store.Capabilities {
 }
 
 // checkOtherOrders repeats a comparison, because parallel segments deliver the records in any order.
-func (d *day) checkOtherOrders(want admin.Comparison, wantErr error) {
+func (d *day) checkOtherOrders(want compare.Comparison, wantErr error) {
 	records := engine.FromClient(d.client.Dedupe).Store()
 	for seed := range uint64(8) {
-		client := admin.Client{Dedupe: must(dedupe.NewClient(shuffled{records, seed}, dedupe.Config{}))}
-		got, err := client.Compare(d.t.Context(), d.Statement)
+		client := must(dedupe.NewClient(shuffled{records, seed}, dedupe.Config{}))
+		got, err := compare.Run(d.t.Context(), client, d.Statement)
 		if !reflect.DeepEqual(got, want) || fmt.Sprint(err) != fmt.Sprint(wantErr) {
 			d.t.Fatalf("in another order: got %+v, %v\nwant %+v, %v", got, err, want, wantErr)
 		}
@@ -168,7 +181,7 @@ func (d *day) checkOtherOrders(want admin.Comparison, wantErr error) {
 }
 
 // inWords gives kind, key, step and the lines' ids of each difference.
-func inWords(all []admin.Discrepancy) string {
+func inWords(all []compare.Discrepancy) string {
 	var texts []string
 	for _, d := range all {
 		words := []string{string(d.Kind), d.Key.Tenant, d.Key.ID, d.Step}

@@ -1,4 +1,4 @@
-package admin
+package compare
 
 import (
 	"crypto/sha256"

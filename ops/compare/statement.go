@@ -1,4 +1,4 @@
-package admin
+package compare
 
 import (
 	"cmp"
@@ -153,7 +153,7 @@ type statementReader struct {
 
 func newStatementReader(file string, c StatementColumns) (*statementReader, error) {
 	if c.Reference == "" && c.ID == "" {
-		return nil, errors.New("admin: name the statement's column of references, or that of ids")
+		return nil, errors.New("compare: name the statement's column of references, or that of ids")
 	}
 	s := &statementReader{
 		file: file, referenceColumn: strings.ToLower(c.Reference), idColumn: strings.ToLower(c.ID),
@@ -164,11 +164,11 @@ func newStatementReader(file string, c StatementColumns) (*statementReader, erro
 		_, repeated := s.statuses[column][value]
 		switch {
 		case !ok || column == "" || repeated:
-			return nil, fmt.Errorf("admin: %q must be a column and a value, as in status=paid, and occur once", cell)
+			return nil, fmt.Errorf("compare: %q must be a column and a value, as in status=paid, and occur once", cell)
 		case value == wildcardValue && (status != LinePaid || strings.HasSuffix(column, "status")):
-			return nil, fmt.Errorf("admin: %q could hide a failed or a second payment; name each value", cell)
+			return nil, fmt.Errorf("compare: %q could hide a failed or a second payment; name each value", cell)
 		case status == LineIgnored && isFailureStatusText(column, value):
-			return nil, fmt.Errorf("admin: ignoring %q could hide a failure; call it declined or returned", cell)
+			return nil, fmt.Errorf("compare: ignoring %q could hide a failure; call it declined or returned", cell)
 		case s.statuses[column] == nil:
 			s.statuses[column] = map[string]LineStatus{}
 		}
