@@ -25,9 +25,7 @@ func TestNewReportsAllProblemsAtOnce(t *testing.T) {
 	_, err := workertest.NewConsumer("", nil, nil, consumer.Handler{}, consumer.Config{
 		Workers: -1, DrainTimeout: -1,
 		Tenant: consumer.TenantAttribute(""), Dedupe: dedupe.Config{Lease: -1},
-		Advanced: consumer.Advanced{
-			Backoff: time.Hour, MaxBackoff: time.Minute, UnknownTimeout: -1,
-		},
+		Backoff: time.Hour, MaxBackoff: time.Minute, UnknownTimeout: -1,
 	})
 	if err == nil {
 		t.Fatal("everything was accepted")
@@ -328,8 +326,8 @@ func TestSettingsWithoutMeasure(t *testing.T) {
 	const huge = time.Duration(math.MaxInt64)
 	for name, cfg := range map[string]consumer.Config{
 		"Workers": {Workers: math.MaxInt}, "DrainTimeout": {DrainTimeout: huge},
-		"MaxBackoff":     {Advanced: consumer.Advanced{MaxBackoff: huge}},
-		"UnknownTimeout": {Advanced: consumer.Advanced{UnknownTimeout: huge}},
+		"MaxBackoff":     {MaxBackoff: huge},
+		"UnknownTimeout": {UnknownTimeout: huge},
 	} {
 		cfg.Recovery = dedupe.AtLeastOnce()
 		_, err := workertest.NewConsumer(operation, workertest.NewQueue(time.Second), workertest.NewStore(), noop(),

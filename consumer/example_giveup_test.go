@@ -55,7 +55,7 @@ func ExampleIsLastAttempt() {
 		Handler:   consumer.Call(charge),
 		Recovery:  dedupe.SameKey(24 * time.Hour),
 		Dedupe:    dedupe.Config{MaxAttempts: 3},
-		Advanced:  consumer.Advanced{Backoff: time.Millisecond},
+		Backoff:   time.Millisecond,
 
 		Logger: slog.New(slog.DiscardHandler),
 		Observe: func(_ context.Context, e consumer.Event) {

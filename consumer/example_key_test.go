@@ -129,7 +129,7 @@ func ExampleKeyFunc() {
 
 // Each sending stores the payload under a new name, so the payloads' checksums are compared, not the bodies.
 // The handler would load the payload.
-func ExampleAdvanced_fingerprintInput() {
+func ExampleConfig_fingerprintInput() {
 	cfg := printingConfig()
 	cfg.Handler = consumer.Raw(func(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
 		return dedupe.Result{}, nil

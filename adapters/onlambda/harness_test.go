@@ -143,7 +143,7 @@ func (h *harness) pay(ctx context.Context, key string, in refund) (string, error
 
 func (h *harness) lookup(ctx context.Context, q reconcile.Query) (string, bool, error) {
 	h.lookups.Add(1)
-	return "re_" + q.Key.ID, h.bank.PaymentCount(q.Key.ID) > 0, h.lookedUp(ctx)
+	return "re_" + q.OperationKey.ID, h.bank.PaymentCount(q.OperationKey.ID) > 0, h.lookedUp(ctx)
 }
 
 func (h *harness) payments() []string { return h.bank.PaidReferences() }

@@ -21,7 +21,7 @@ func TestNoCrashMakesATestWait(t *testing.T) {
 			return "", context.DeadlineExceeded
 		}),
 		Recovery: reconcile.Lookup(time.Minute, func(_ context.Context, q reconcile.Query) (string, bool, error) {
-			return "re_1", q.Key.ID == "order-17", nil
+			return "re_1", q.OperationKey.ID == "order-17", nil
 		}),
 	}
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {

@@ -220,7 +220,7 @@ func (b *bank) voids(_ context.Context, q reconcile.Query) (string, bool, error)
 func (b *bank) respond(q reconcile.Query, void bool) (id string, found bool, _ error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.lookedUp = append(b.lookedUp, q.Key.ID)
+	b.lookedUp = append(b.lookedUp, q.OperationKey.ID)
 	if void {
 		_ = b.Void(q.DownstreamKey) // Only a journal can fail.
 	}

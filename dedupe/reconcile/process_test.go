@@ -106,7 +106,7 @@ func TestEnd(t *testing.T) {
 		by := lookupRecovery(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
 			lookedUp <- struct{}{}
 			<-ctx.Done()
-			if q.Key == keyOf("cancelled") {
+			if q.OperationKey == keyOf("cancelled") {
 				return "", false, ctx.Err()
 			}
 			return b.lookup(ctx, q)
@@ -276,7 +276,7 @@ func TestALookupThatHangsIsNotRepeated(t *testing.T) {
 		hang := make(chan struct{})
 		var lookedUp atomic.Int64
 		by := lookupRecovery(func(_ context.Context, q reconcile.Query) (string, bool, error) {
-			if q.Key == keyOf("hangs") {
+			if q.OperationKey == keyOf("hangs") {
 				lookedUp.Add(1)
 				<-hang
 			}

@@ -149,7 +149,7 @@ func TestOPS12_AfterAnOutage(t *testing.T) {
 			if b.lookups() >= 120 {
 				stop()
 			}
-			if q.Key == keyOf(7) {
+			if q.OperationKey == keyOf(7) {
 				<-hang
 			}
 			return id, found, err
@@ -254,7 +254,7 @@ func TestLookupsAreDrained(t *testing.T) {
 				time.Sleep(5 * time.Minute)
 				lookedUp := make(chan dedupe.Key, 10)
 				by := lookupRecovery(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
-					lookedUp <- q.Key
+					lookedUp <- q.OperationKey
 					select {
 					case <-time.After(c.needs):
 						return b.lookup(ctx, q)

@@ -371,7 +371,7 @@ func TestSlowProviderHoldsUpNoOtherOperation(t *testing.T) {
 		f.abandon(reconcileGroup, "slow", 2000)
 		keys, p := f.abandon(reconcileGroup, "quick", 50), f.process()
 		p.lookup = func(ctx context.Context, q reconcile.Query) (string, bool, error) {
-			if q.Key.Operation == "slow" {
+			if q.OperationKey.Operation == "slow" {
 				<-ctx.Done()
 			}
 			return "found", true, ctx.Err()

@@ -54,9 +54,9 @@ func config(brokers []string) consumer.Config {
 		Store:    dynamo.Table("claimonce"),
 		Recovery: dedupe.AtLeastOnce(),
 
-		Handler:  consumer.Decode(decode, ship),
-		Key:      consumer.KeyFunc(orderID),
-		Advanced: consumer.Advanced{FingerprintInput: values},
+		Handler:          consumer.Decode(decode, ship),
+		Key:              consumer.KeyFunc(orderID),
+		FingerprintInput: values,
 	}
 }
 

@@ -412,14 +412,14 @@ func TestHalfAScanGivesNoVerdict(t *testing.T) {
 	onADay(t, func(d *day) {
 		d.use(troubled{memstore.New(), func(q store.Query) error {
 			if q.Cursor != "" {
-				return errDown
+				return errLost
 			}
 			return nil
 		}})
 		d.refund("a", d.book)
 		d.refund("b", d.book)
 		found, err := compare.Run(d.t.Context(), d.client.Dedupe, d.Statement)
-		if !errors.Is(err, errDown) || found.Discrepancies != nil {
+		if !errors.Is(err, errLost) || found.Discrepancies != nil {
 			t.Errorf("got %+v and %v, want only the store's error", found, err)
 		}
 	})

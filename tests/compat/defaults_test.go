@@ -80,7 +80,6 @@ func appliedDefaults(t *testing.T) (configs map[string]reflect.Value, specialCas
 	read := func(component any, path string) reflect.Value { return fieldAt(reflect.ValueOf(component), path) }
 	configs = map[string]reflect.Value{
 		"consumer.Config":    read(worker, "routes.cfg"),
-		"consumer.Advanced":  read(worker, "routes.cfg"),
 		"reconcile.Config":   read(worker, "reconciler.operationReconcilers.cfg"),
 		"dedupe.Config":      read(client, "value.cfg"),
 		"idemhttp.Config":    read(middleware, "cfg"),

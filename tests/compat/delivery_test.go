@@ -250,8 +250,8 @@ func (d *delivery) redrive(
 }
 
 func (d *delivery) consume(t *testing.T, source queue.Source) {
-	compare := func(f func([]byte) any) consumer.Advanced {
-		return consumer.Advanced{
+	compare := func(f func([]byte) any) consumer.Config {
+		return consumer.Config{
 			FingerprintInput: func(_ context.Context, m *queue.Message) (any, error) { return f(m.Body), nil },
 		}
 	}
@@ -261,8 +261,8 @@ func (d *delivery) consume(t *testing.T, source queue.Source) {
 		"S3":            {Key: consumer.KeyFunc(sqs.S3Key)},
 		"fields":        {Key: consumer.KeyField("/region", "/id"), Tenant: consumer.TenantField("/shop")},
 		"message id":    {Key: consumer.MessageIDAsKey()},
-		"Compare bytes": {Advanced: compare(func(body []byte) any { return body })},
-		"Compare value": {Advanced: compare(func(body []byte) any { return []any{"v", json.RawMessage(body)} })},
+		"Compare bytes": compare(func(body []byte) any { return body }),
+		"Compare value": compare(func(body []byte) any { return []any{"v", json.RawMessage(body)} }),
 	}[d.Settings]
 	cfg.Operation, cfg.Source, cfg.Store, cfg.Dedupe = "payout", source, d.records, d.client()
 	cfg.Recovery, cfg.Logger = dedupe.SameKey(24*time.Hour), cfg.Dedupe.Logger

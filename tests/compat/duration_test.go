@@ -75,7 +75,7 @@ func setLongDurations(ctx context.Context, d time.Duration) map[string]error {
 		}),
 		"dedupe.Config.Window":                     newWorkerWith(func(c *consumer.Config) { c.Dedupe.Window = d }),
 		"dedupe.Config.Lease":                      newWorkerWith(func(c *consumer.Config) { c.Dedupe.Lease = d }),
-		"consumer.Advanced.UnknownTimeout":         newWorkerWith(func(c *consumer.Config) { c.UnknownTimeout = d }),
+		"consumer.Config.UnknownTimeout":           newWorkerWith(func(c *consumer.Config) { c.UnknownTimeout = d }),
 		"adapters/kafka.Config.Retention":          kafka.Topic("t", kafka.Config{Retention: d}).Check(ctx),
 		"adapters/sqs.Config.SourceQueueRetention": errorOf(sqs.New(nil, "", sqs.Config{SourceQueueRetention: d})),
 		"store/s3blob.Config.Window":               errorOf(s3blob.New(nil, "b", s3blob.Config{Window: d})),
@@ -101,8 +101,8 @@ func setShortDurations(ctx context.Context, d time.Duration) map[string]error {
 	return map[string]error{
 		"consumer.Config.Timeout":      newWorkerWith(func(c *consumer.Config) { c.Timeout = d }),
 		"consumer.Config.DrainTimeout": newWorkerWith(func(c *consumer.Config) { c.DrainTimeout = d }),
-		"consumer.Advanced.Backoff":    newWorkerWith(func(c *consumer.Config) { c.Backoff = d }),
-		"consumer.Advanced.MaxBackoff": newWorkerWith(func(c *consumer.Config) { c.MaxBackoff = d }),
+		"consumer.Config.Backoff":      newWorkerWith(func(c *consumer.Config) { c.Backoff = d }),
+		"consumer.Config.MaxBackoff":   newWorkerWith(func(c *consumer.Config) { c.MaxBackoff = d }),
 		"dedupe.Config.MaxClockSkew":   newWorkerWith(func(c *consumer.Config) { c.Dedupe.MaxClockSkew = d }),
 		"dedupe/reconcile.Config.LookupTimeout": newWorkerWith(func(c *consumer.Config) {
 			c.Reconciler.LookupTimeout = d

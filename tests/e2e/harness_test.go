@@ -152,14 +152,14 @@ func (b *bank) stepLookups(void bool) []reconcile.StepLookup {
 func (b *bank) lookupFunc(void bool) reconcile.LookupFunc {
 	return func(ctx context.Context, q reconcile.Query) (id string, found bool, _ error) {
 		b.mu.Lock()
-		b.lookups[q.Key.ID]++
+		b.lookups[q.OperationKey.ID]++
 		b.mu.Unlock()
 		if err := wait(ctx, b.takes); err != nil {
 			return "", false, err
 		}
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if b.silent[q.Key.ID] {
+		if b.silent[q.OperationKey.ID] {
 			return "", false, errors.New("the bank has not booked it yet")
 		}
 		if void {

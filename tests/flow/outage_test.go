@@ -253,7 +253,7 @@ func TestMaxPartialLimitsTheHolds(t *testing.T) {
 	inCase(t, "`MaxPartial` 50, `Retry-After` of two hours", harnessConfig{}, func(w *harness) {
 		w.providerErr = func(job) error { return dedupe.RetryAfter(errUnavailable, 2*time.Hour) }
 		w.add(3000, payment, "away")
-		w.start(1, consumer.Config{Handler: consumer.JSON(w.holdThenPay), Advanced: consumer.Advanced{MaxPartial: 50}})
+		w.start(1, consumer.Config{Handler: consumer.JSON(w.holdThenPay), MaxPartial: 50})
 		time.Sleep(3 * time.Hour)
 		w.atMost("partially completed operations", float64(w.count(&w.holds)), target)
 	})
@@ -261,7 +261,7 @@ func TestMaxPartialLimitsTheHolds(t *testing.T) {
 		const lasts = 20 * time.Minute
 		w.downUntil(lasts)
 		w.add(1000, payment, kinds("away", 500)...)
-		w.start(1, consumer.Config{Handler: consumer.JSON(w.holdThenPay), Advanced: consumer.Advanced{MaxPartial: 50}})
+		w.start(1, consumer.Config{Handler: consumer.JSON(w.holdThenPay), MaxPartial: 50})
 		time.Sleep(lasts - time.Second)
 		w.atMost("partially completed operations", float64(w.count(&w.holds)), target)
 		w.until(func() bool { return len(w.runs) == 1000 })

@@ -163,7 +163,7 @@ func (m *mix) start() *member {
 	cfg := consumer.Config{
 		Operation: operationName, Source: watched{m.broker.source(), m, p}, Store: memberStore{m, p},
 		Workers: m.workers, Recovery: dedupe.SameKey(24 * time.Hour),
-		Advanced: consumer.Advanced{MaxPartial: m.maxPartial},
+		MaxPartial: m.maxPartial,
 		Handler: consumer.JSON(func(ctx context.Context, op *dedupe.Operation, t ticket) (string, error) {
 			return m.payOut(ctx, op, p, m.payout(t.Key))
 		}),

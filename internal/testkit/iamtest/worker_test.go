@@ -152,7 +152,7 @@ func TestPolicyOfTheWorker(t *testing.T) {
 			calls = append(calls, h.server.Calls()...)
 		}
 		withSteps := consumer.Config{
-			Recovery: dedupetest.RecoveryWithoutLookups(), Advanced: consumer.Advanced{UnknownTimeout: time.Minute},
+			Recovery: dedupetest.RecoveryWithoutLookups(), UnknownTimeout: time.Minute,
 		}
 		// Calls that take time let others gather behind them, as on a network.
 		h.server.Inject(awstest.Delay("", 5*time.Millisecond, 0))
@@ -228,7 +228,7 @@ func TestPolicyOfTheReconciler(t *testing.T) {
 		shared := dedupe.Config{ReconcileGroup: "refunds"}
 		dedupetest.SlowDownReconciler(&shared)
 		h.work(url, h.store(dynamo.Config{}), consumer.Config{
-			Recovery: dedupetest.RecoveryWithoutLookups(), Advanced: consumer.Advanced{UnknownTimeout: time.Minute},
+			Recovery: dedupetest.RecoveryWithoutLookups(), UnknownTimeout: time.Minute,
 			Dedupe: shared,
 		}, refund)
 		h.server.ResetCalls()
@@ -241,7 +241,7 @@ func TestPolicyOfTheReconciler(t *testing.T) {
 			h.Fatal(err)
 		}
 		find := func(_ context.Context, q reconcile.Query) (string, bool, error) {
-			return "re_1", q.Key.ID == "lost-1", nil
+			return "re_1", q.OperationKey.ID == "lost-1", nil
 		}
 		by := reconcile.Lookup(time.Minute, reconcile.Step("pay-back", find))
 		reconciler, err := reconcile.New(client, "refund", by, reconcile.Config{})

@@ -94,7 +94,7 @@ func (w workerArgs) consumers(l *effectCounter) ([]*consumer.Consumer, error) {
 	first, err := consumer.New(consumer.Config{
 		Operation: "refund", Source: queue, Store: records, Handler: consumer.JSON(l.runInStep),
 		Recovery: reconcile.Lookup(time.Minute, reconcile.Step("pay", inconclusiveLookup)), Logger: logger,
-		Advanced: consumer.Advanced{Reconciler: reconcile.Config{ScanInterval: reconcile.NeverScan}},
+		Reconciler: reconcile.Config{ScanInterval: reconcile.NeverScan},
 	})
 	if err != nil {
 		return nil, err

@@ -201,7 +201,7 @@ func (h *harness) receive(url string, deliveries int) (ran []string) {
 				stop()
 			}
 		},
-		Advanced: consumer.Advanced{AcceptShortWindow: "the queue has no dead-letter queue"},
+		AcceptShortWindow: "the queue has no dead-letter queue",
 	})
 	if err != nil {
 		h.t.Fatal(err)
