@@ -160,6 +160,10 @@ func recordNamed(name string, key dedupe.Key) store.Record {
 	case "step rejected":
 		rec.Attention.Reasons = store.AttentionStepRejected
 		rec.ReasonCode = store.ReasonStepRejected
+	case "too early to search":
+		rec.Recovery.MaxLatency = time.Hour
+	case "may still pay":
+		rec.Doubt = store.DoubtOpen
 	case "reconciling":
 		rec.Reconcile.Until = now.Add(time.Minute)
 	case "messages not sent":

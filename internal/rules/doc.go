@@ -10,6 +10,7 @@
 //	steps.go     when a step may begin, and what its end means
 //	deploy.go    who may take over another worker's work
 //	outage.go    an operation whose provider stays unavailable
+//	latency.go   what an operator may decide before the provider can show a request
 //	terminal.go  what a terminal record keeps
 //
 // The tables in table_*_test.go give the result of every event in every state. To change a rule, edit its file and the

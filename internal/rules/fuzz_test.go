@@ -116,6 +116,9 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 		StepReliesOnKey: r.pick(3) == 0,
 		RunDeadline:     one(r, time.Time{}, time.Time{}, time.Time{}, noon, noon.Add(3*time.Hour)),
 	}
+	if claim.Mode == store.RerunUnlessStarted {
+		claim.MaxLatency = maxLatency
+	}
 	switch r.pick(14) {
 	case 0, 1, 2:
 		return claim

@@ -65,6 +65,19 @@ func checkTerminated(rec store.Record, ev rules.Event, next store.Record, must f
 	}
 }
 
+// checkSearchTime checks that no operator rules out a request before its maxLatency has passed by the slowest clock.
+func checkSearchTime(rec store.Record, ev rules.Event, next store.Record, slowNow time.Time, must func(bool, string)) {
+	early := rec.Recovery.MaxLatency > 0 && slowNow.Before(rec.NextLookupAt(rec.Recovery.MaxLatency+time.Millisecond))
+	if rules.IsTerminatedEarly(&next) {
+		must(rules.IsTerminatedEarly(&rec) || early && operatorOf(ev) != "", "a timely termination keeps its doubt")
+		must(next.MayNeedAttention(), "it may still pay, and is on no list")
+	}
+	resolution, _ := ev.(rules.Resolve)
+	found := resolution.StepTookEffect || next.State == store.StateCompleted
+	open := func(r store.Record) bool { return r.State == store.StateUnknown || rules.IsTerminatedEarly(&r) }
+	must(!early || !open(rec) || operatorOf(ev) == "" || found || open(next), "an operator overtakes the search")
+}
+
 // checkFailed checks that a failed record proves that nothing happened.
 func checkFailed(rec store.Record, ev rules.Event, next store.Record, must func(bool, string)) {
 	if next.State != store.StateFailed {

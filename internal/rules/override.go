@@ -77,10 +77,13 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	if m.rec.State == store.StateCompleted {
 		return m.reject(terminalRejectReason(m.rec))
 	}
+	if m.IsTooEarlyToSearch(m.rec, m.now) {
+		return m.rejectUntilSearchable()
+	}
 	next := cloneRecord(m.rec)
 	clearOutage(next)
 	// The record is failed or terminated, and none of its steps (recorded calls to a provider) has completed.
-	if m.rec.Terminal() && !m.rec.Partial() {
+	if m.rec.Terminal() && !m.rec.Partial() && !IsTerminatedEarly(m.rec) {
 		next.Steps = nil // None of them took effect, and the new run would only repeat their declines.
 	}
 	// Nobody knows how the last attempt ended: a record in progress gets here only with an expired lease. It still
@@ -111,10 +114,10 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 
 // effectsAreKnown reports whether the record rules out any side effect beyond its completed steps.
 func effectsAreKnown(rec *store.Record) bool {
-	// Ending a record clears Doubt, which MayHaveUnrecordedEffect tests. For a job that was terminated although an
+	// Ending a record clears Doubt, unless it is terminated early. For a job that was terminated although an
 	// attempt may have taken effect, the reason code keeps that fact, and EndedInDoubt reads it.
 	if rec.Terminal() {
-		return !EndedInDoubt(rec)
+		return !EndedInDoubt(rec) && !IsTerminatedEarly(rec)
 	}
 	return rec.State == store.StateRetryable && !rec.MayHaveUnrecordedEffect()
 }

@@ -76,6 +76,7 @@ func trimTerminalRecord(next *store.Record) {
 	next.Recovery.HandlerKind = store.HandlerPlain // the zero value
 	next.Recovery.ReconcileGroup = ""
 	next.Recovery.RepeatableJob = false
+	next.Recovery.MaxLatency = 0
 	next.Lease.HeartbeatAt = time.Time{}
 	next.Retry.FirstAttemptAt = time.Time{}
 	next.Downstream.KeyExpiresAt = time.Time{}

@@ -83,8 +83,12 @@ func TestBulkDecidesAndAuditsEachListedKeyOnce(t *testing.T) {
 				before := b.load("a")
 				list := listOf(c.state, "b", "a", "b")
 				plan := b.preview(list, c.dec)
-				if len(plan.Warnings) != 1 || !strings.Contains(plan.Warnings[0], c.warning) {
-					t.Errorf("got the warnings %q, want one with %q", plan.Warnings, c.warning)
+				want := 1
+				if name == "retry unknown" { // A second warning has the time of the latest attempt.
+					want = 2
+				}
+				if len(plan.Warnings) != want || !strings.Contains(plan.Warnings[0], c.warning) {
+					t.Errorf("got the warnings %q, want %d, the first with %q", plan.Warnings, want, c.warning)
 				}
 				if b.load("a").Revision != before.Revision {
 					t.Error("the preview has changed a record")

@@ -24,6 +24,7 @@ type KeyList struct {
 	State dedupe.State
 	// AsOf is when the list was made. A record that has run or was decided since is skipped, so the same list never
 	// retries an operation twice. Keep the time with the list, and never replace it with the current time.
+	// [ActionAllowRetry] also skips a record whose maxLatency had not passed by then.
 	AsOf time.Time
 	// Step is the step that you have asked the provider about. [ActionAllowRetry] skips a record if the outcome of
 	// another step is unknown. "pay/*" stands for any iteration of the loop "pay".

@@ -32,7 +32,7 @@ var uncheckedDurations = []string{
 	// claimonce reports these.
 	"consumer.Event.", "consumer.TenantLimiter.", "dedupe.Transition.", "dedupe.Reply.", "dedupe/outcome.",
 	"dedupe/reconcile.Event.", "ops/audit.Entry.", "ops/admin.Plan.", "queue.Settlement.", "store.Record.",
-	"ops/admin.ScanProgress.",
+	"ops/admin.ScanProgress.", "store.Recovery.",
 	// Adapters and tests set these.
 	"queue.Capabilities.", "store.Capabilities.", "ops/admin.Redriver.", "adapters/adaptertest.", "localstack/awstest.",
 	// A tiny value fails the test, with a message that shows it.

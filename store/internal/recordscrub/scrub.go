@@ -19,7 +19,7 @@ import (
 // HasRemovableData reports whether a terminal record holds something that expiry would never remove and
 // that nobody needs.
 func HasRemovableData(rec store.Record) bool {
-	if !rec.Terminal() || !rec.ExpiresAt.IsZero() || rec.HasUnsentMessages() {
+	if !rec.Terminal() || !rec.ExpiresAt.IsZero() || rec.HasUnsentMessages() || rec.MayNeedAttention() {
 		return false
 	}
 	hasResult := rec.Result != nil && rec.Result.Omitted != store.OmittedArchived

@@ -18,6 +18,15 @@ func TestResponseOfAFailureIsNotKeptForever(t *testing.T) {
 	}
 }
 
+func TestRecordThatNeedsAttentionKeepsItsLabels(t *testing.T) {
+	t.Parallel()
+	rec := store.Record{State: store.StateTerminated, Labels: map[string]string{"account": "17"}}
+	rec.Attention.Reasons = store.AttentionUnknown
+	if recordscrub.HasRemovableData(rec) {
+		t.Error("the labels that an operator needs for a search can be removed")
+	}
+}
+
 // lastWrite is a store that only remembers what was written.
 type lastWrite struct {
 	store.Store

@@ -1,0 +1,108 @@
+package rules_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+const maxLatency = 15 * time.Minute
+
+func operatorSays(to store.State) rules.Resolve {
+	return rules.Resolve{To: to, Operator: "ann", NewOwner: "ops"}
+}
+
+// written returns the record after an event that must change it.
+func written(t *testing.T, rec *store.Record, ev rules.Event, at time.Time) *store.Record {
+	t.Helper()
+	d := startState{}.rules().Apply(rec, ev, at)
+	if !d.Write {
+		t.Fatalf("%+v: got %s (%v), want a write", ev, d.Outcome, d.Err())
+	}
+	return d.Next
+}
+
+// callUnderLookup has started its step at noon.
+func callUnderLookup(t *testing.T) *store.Record {
+	t.Helper()
+	return written(t, &store.Record{Key: key}, rules.Claim{
+		Owner: "own", Fingerprint: requestA, Mode: store.RerunUnlessStarted, HandlerKind: store.HandlerCall,
+		MaxLatency: maxLatency,
+	}, noon)
+}
+
+func TestRetryIsAllowedOnlyAfterMaxLatency(t *testing.T) {
+	t.Parallel()
+	crashed := callUnderLookup(t)
+	for name, c := range map[string]struct {
+		rec  *store.Record
+		from time.Duration
+	}{
+		"crashed":       {crashed, lease},
+		"renewed":       {written(t, crashed, rules.RenewLease{Owner: "own"}, in(time.Second)), lease + time.Second},
+		"timed out":     {written(t, crashed, rules.MarkUnknown{Owner: "own"}, noon), lease},
+		"reported late": {written(t, crashed, rules.MarkUnknown{Owner: "own"}, in(3*lease)), 3 * lease},
+		"terminated":    {written(t, crashed, operatorSays(store.StateTerminated), in(3*lease)), lease},
+	} {
+		retries := []rules.Event{byOverride(rules.ActionAllowRetry)}
+		if !c.rec.Terminal() {
+			retries = append(retries, operatorSays(store.StateRetryable))
+		}
+		due := in(c.from + maxLatency + maxClockSkew)
+		for _, retry := range retries {
+			d := startState{}.rules().Apply(c.rec, retry, due)
+			if d.Outcome != outcome.NotAllowed || !d.RetryAt.Equal(due) {
+				t.Errorf("%s, %s: got %s until %v, want a refusal until %v",
+					name, retry.Name(), d.Outcome, d.RetryAt, due)
+			}
+			next := written(t, c.rec, retry, due.Add(time.Millisecond))
+			if _, kept := next.InterruptedStep(); !kept || next.Downstream.KeyEpoch != 0 {
+				t.Errorf("%s, %s: got %+v, want the same step and keys", name, retry.Name(), next)
+			}
+		}
+	}
+}
+
+func TestEarlyTerminationNeedsAttentionUntilTheOutcomeIsKnown(t *testing.T) {
+	t.Parallel()
+	early, terminate := in(3*lease), operatorSays(store.StateTerminated)
+	stopped := written(t, callUnderLookup(t), terminate, early)
+	if !stopped.Terminal() || !stopped.InDoubt() || !stopped.MayNeedAttention() || !stopped.ExpiresAt.IsZero() {
+		t.Fatalf("got %+v, want it ended, in doubt, listed and kept", stopped)
+	}
+	if d := (startState{}).rules().Apply(stopped, terminate, early); d.Write {
+		t.Errorf("a second early termination: got %+v, want no write", d.Next)
+	}
+	found := operatorSays(store.StateRetryable)
+	found.StepTookEffect = true
+	paid := []store.Step{{Name: key.Operation, State: store.StepCompleted}}
+	for name, c := range map[string]struct {
+		event rules.Event
+		at    time.Time
+		want  rules.State
+	}{
+		"not found in time":     {terminate, in(time.Hour), rules.StateTerminated},
+		"found":                 {operatorSays(store.StateCompleted), early, rules.StateCompleted},
+		"its step is found":     {found, early, rules.StatePartial},
+		"its worker reports it": {rules.MarkUnknown{Owner: "own", StepOutcomes: paid}, early, rules.StatePartial},
+	} {
+		next := written(t, stopped, c.event, c.at)
+		if rules.StateOf(next, c.at) != c.want || next.InDoubt() || next.MayNeedAttention() || next.ExpiresAt.IsZero() {
+			t.Errorf("%s: got %+v, want it %s, off the list and expiring", name, next, c.want)
+		}
+	}
+}
+
+func TestReconcilerDoesNotWaitForTheStoredMaxLatency(t *testing.T) {
+	t.Parallel()
+	early := in(3 * lease)
+	leased := written(t, callUnderLookup(t), rules.BeginReconcile{Token: "rec", Lease: lease}, early)
+	retry := written(t, leased, rules.Resolve{Token: "rec", To: store.StateRetryable}, early)
+	corrected := rules.Claim{Owner: "new", Fingerprint: requestA, HandlerKind: store.HandlerCall, MaxLatency: lease}
+	if got := written(t, retry, corrected, early).Recovery.MaxLatency; got != lease {
+		t.Errorf("the next claim stored %v, want its own %v", got, lease)
+	}
+}

@@ -1,0 +1,114 @@
+package triage_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/store"
+)
+
+// searchTime is the lease, an hour and the clock skew after the start of fake time.
+const searchTime = "2000-01-01T01:01:05Z"
+
+func (b backlog) timeOutAtSlowBank(id string) {
+	b.attempt(job(id), reconcile.Lookup(time.Hour, reconcile.Step("pay", findsNothing)), failsInStep(errDown))
+}
+
+func TestAdviceOffersARetryOnlyOnceASearchCounts(t *testing.T) {
+	t.Parallel()
+	for status, c := range map[string]struct {
+		change func(backlog)
+		verbs  string
+	}{
+		"unknown, too early to search": {func(backlog) {}, "[resolve resolve terminate]"},
+		"unknown, lease expired": {func(b backlog) {
+			b.edit("a", func(rec *store.Record) { rec.State = store.StateInProgress })
+		}, "[resolve resolve terminate]"},
+		"terminated, may still pay": {func(b backlog) { b.insist("a", triage.ActionTerminate) }, "[resolve resolve]"},
+	} {
+		withBacklog(t, func(t *testing.T, b backlog) {
+			b.timeOutAtSlowBank("a")
+			time.Sleep(3 * time.Minute)
+			c.change(b)
+			rec := b.load("a")
+			rec.Recovery.ReconcileGroup = "refunds"
+			if got := b.StatusText(rec); got != status || b.Advise(rec).ConfigSnippet != "" {
+				t.Errorf("got %q, %+v; want %q, and no word of a renamed queue", got, b.Advise(rec), status)
+			}
+			_, err := b.PlanDecision(rec, retryAll)
+			if !errors.Is(err, dedupe.ErrNotAllowed) || !strings.Contains(err.Error(), searchTime) {
+				t.Errorf("%s: got %v, want a refusal until %s", status, err, searchTime)
+			}
+			for _, want := range []string{c.verbs, "[resolve allow-retry terminate resolve]"} {
+				verbs, text := fmt.Sprint(checkChoices(t, b.Client, rec)), fmt.Sprint(b.Advise(rec).Text)
+				if verbs != want || !strings.Contains(text, searchTime) {
+					t.Errorf("%s: got %s and %s, want %s and the time to search", status, verbs, text, want)
+				}
+				time.Sleep(time.Hour)
+			}
+		})
+	}
+}
+
+func TestLateConfirmationOfAnEarlyTerminationOnlyStops(t *testing.T) {
+	t.Parallel()
+	withBacklog(t, func(t *testing.T, b backlog) {
+		b.timeOutAtSlowBank("a")
+		rec := b.load("a")
+		dec := triage.Decision{Action: triage.ActionTerminate, By: ann, Revision: rec.Revision, Verified: true}
+		plan := must(b.PlanDecision(rec, dec))
+		if !plan.NeedsVerified || !strings.Contains(plan.Warning, triage.MayStillPayWarning) {
+			t.Errorf("got %+v, want a confirmation and a warning", plan)
+		}
+		time.Sleep(2 * time.Hour)
+		if after := must(b.DecideAsPlanned(t.Context(), plan, dec)); !after.InDoubt() {
+			t.Errorf("got %+v, want it in doubt", after)
+		}
+	})
+}
+
+func TestBulkRetrySkipsAKeyThatWasSearchedTooEarly(t *testing.T) {
+	t.Parallel()
+	withBacklog(t, func(t *testing.T, b backlog) {
+		b.timeOutAtSlowBank("a")
+		time.Sleep(2 * time.Hour)
+		const tooEarly = "the list is too early to show its last request; search again after " + searchTime
+		for age, want := range map[time.Duration]string{
+			time.Hour:   "[] [a: " + tooEarly + "]",
+			time.Minute: "[a] []",
+		} {
+			list := triage.BulkKeyList{
+				Keys: []dedupe.Key{job("a")}, State: dedupe.StateUnknown, AsOf: time.Now().Add(-age), Step: "pay",
+			}
+			wantBulk(t, must(b.PlanBulk(t.Context(), list, retryAll, triage.RateAndProgressOptions{})), want)
+		}
+	})
+}
+
+func TestRecoveryWithoutMaxLatencyWarnsOfARecentAttempt(t *testing.T) {
+	t.Parallel()
+	for _, recovery := range []dedupe.Recovery{dedupe.AtMostOnce(), dedupe.SameKey(time.Hour)} {
+		withBacklog(t, func(t *testing.T, b backlog) {
+			b.exhaust(job("a"), recovery, failsInStep(errDown))
+			time.Sleep(2 * time.Minute)
+			rec := b.load("a")
+			list := triage.BulkKeyList{
+				Keys: []dedupe.Key{rec.Key}, State: dedupe.StateUnknown, AsOf: time.Now(), Step: "pay",
+			}
+			for _, text := range []any{
+				b.Advise(rec).Text, must(b.PlanDecision(rec, retryAll)), must(b.PlanDecision(rec, terminateAll)),
+				must(b.PlanBulk(t.Context(), list, retryAll, triage.RateAndProgressOptions{})).Warnings,
+			} {
+				if !strings.Contains(fmt.Sprint(text), "was active at 2000-01-01T00:00:0") {
+					t.Errorf("got %v, want the time of the last attempt", text)
+				}
+			}
+		})
+	}
+}
