@@ -3,7 +3,7 @@
 //
 // It runs the real engine, rules, reconciler, admin.Client, redrive preview, dedupe.StatusOf and admin.FindPaid.
 // The provider, the customer and the operators are models. Events don't overlap: package modelcheck covers races.
-// There is no expiry, deploy or second restore, and the provider's statement is up to date.
+// There is no expiry, deploy or second restore. The provider's search may be late, but its statement is up to date.
 //
 // No record can enforce some of the runbooks' rules, such as "ask the provider before you allow a retry", so the
 // searches assume them. mutants_test.go drops each rule, and adds each shortcut that the commands refuse to offer. The

@@ -25,7 +25,7 @@ const (
 	CorrectionReplaces Invariant = "a request and its correction are not both paid"
 	CompletedIsPaid    Invariant = "the state completed means that every step was paid"
 	FailedIsUnpaid     Invariant = "the state failed means that neither a worker nor an operator has paid"
-	NoHiddenPayment    Invariant = "a terminated record shows every step that was paid"
+	NoHiddenPayment    Invariant = "a terminated record shows every step that was paid, or needs attention"
 	RedriveLeavesEnded Invariant = "a redrive leaves the dead letter of a failed or terminated operation"
 
 	// CompletedIsPaidAfterLostRetry stands in for CompletedIsPaid in the one case where that is known not to hold.
@@ -67,7 +67,8 @@ func (m *model) checkCustomerVisibleStatus() {
 			(m.outsidePayment == noOutsidePayment || m.outsidePayment == byNewOrder))
 	}
 	if m.record.State == store.StateTerminated {
-		m.checkInvariant(NoHiddenPayment, !m.hasUnrecordedPayment())
+		staysListed := m.mayStillPay && m.record.MayNeedAttention() && m.record.ExpiresAt.IsZero()
+		m.checkInvariant(NoHiddenPayment, !m.hasUnrecordedPayment() || staysListed)
 	}
 }
 
@@ -77,7 +78,7 @@ func (m *model) allPaid() bool {
 	return !slices.ContainsFunc(m.steps, func(step string) bool { return !m.provider.hasPaid(step) })
 }
 
-// hasUnrecordedPayment reports whether the provider shows an effect beyond the record's completed steps.
+// hasUnrecordedPayment reports whether there is an effect beyond the record's completed steps.
 func (m *model) hasUnrecordedPayment() bool {
 	return slices.ContainsFunc(m.steps, func(step string) bool {
 		return m.provider.hasPaid(step) && !m.isStepCompleted(step)

@@ -24,6 +24,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	withList := runbooks.Scenario{Recovery: runbooks.Lookup, Decisions: 2, Faults: 2, WithKeyList: true}
 	withRestore := runbooks.Scenario{Recovery: runbooks.SameKey, Decisions: 1, Faults: 1, Restore: true}
 	twoSteps := runbooks.Scenario{Recovery: runbooks.Lookup, Handler: runbooks.TwoSteps, Decisions: 1, Faults: 1}
+	late := runbooks.Scenario{Recovery: runbooks.Lookup, Decisions: 2, Faults: 1, WithKeyList: true, LateSearch: true}
 	mutants := []struct {
 		name     string
 		tools    runbooks.TriageClientWrapper
@@ -39,6 +40,10 @@ func TestMutantsAreCaught(t *testing.T) {
 		{"resolve needs no --skip-steps", onDecide(triage.ActionResolve, skip), twoSteps, runbooks.CompletedIsPaid},
 		{"bulk ignores the time", onPlanBulk(ignoreTime), withList, runbooks.PaidOnce},
 		{"bulk ignores the state", onPlanBulk(ignoreState), withList, runbooks.PaidOnce},
+		{"allow-retry overtakes the search", onDecide(triage.ActionAllowRetry, hurry), late, runbooks.PaidOnce},
+		{"terminate overtakes the search", onDecide(triage.ActionTerminate, hurry), late, runbooks.NoHiddenPayment},
+		{"terminate unlocks allow-retry", onDecide(triage.ActionAllowRetry, hurryIfEnded), late, runbooks.PaidOnce},
+		{"bulk takes a list from an early search", onPlanBulk(postdate), late, runbooks.PaidOnce},
 		{"redrive sends every dead letter", onPreview(sendAll), small, runbooks.RedriveLeavesEnded},
 		{
 			"a retry reuses lost keys", onDecide(triage.ActionAllowRetry, reuseLostKeys), withRestore,
@@ -62,6 +67,7 @@ func TestMutantsOfTheRunbooksAreCaught(t *testing.T) {
 	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	small := runbooks.Scenario{Recovery: runbooks.Lookup, Decisions: 2, Faults: 1, WithKeyList: true}
+	late := runbooks.Scenario{Recovery: runbooks.Lookup, Decisions: 1, Faults: 1, LateSearch: true}
 	twoFaults := runbooks.Scenario{Recovery: runbooks.SameKey, Faults: 2, Restore: true}
 	noFaults := runbooks.Scenario{Recovery: runbooks.Lookup, Decisions: 4, Restore: true, WithKeyList: true}
 	twoSteps := runbooks.Scenario{
@@ -81,6 +87,7 @@ func TestMutantsOfTheRunbooksAreCaught(t *testing.T) {
 			"a restore imports an unknown outcome as a failure", runbooks.ImportsDoubtAsFailure, twoFaults,
 			runbooks.NoHiddenPayment,
 		},
+		{"a cheque ignores that it may still pay", runbooks.IgnoresMayStillPay, late, runbooks.PaidOnce},
 		{"a list outlives a restore", runbooks.KeepsListAfterRestore, noFaults, runbooks.PaidOnce},
 		{
 			"a restore brings back a wrong import", runbooks.KeepsWrongImportAfterRestore, noFaults,
@@ -113,6 +120,26 @@ func forget(ctx context.Context, c *triage.Client, rec store.Record, d triage.De
 	after.Steps = nil
 	after.Downstream.KeyEpoch++
 	return overwrite(ctx, c, after)
+}
+
+// hurry decides without regard to maxLatency.
+func hurry(ctx context.Context, c *triage.Client, rec store.Record, d triage.Decision) (store.Record, error) {
+	rec.Recovery.MaxLatency = 0
+	return c.Decide(ctx, rec, d)
+}
+
+func hurryIfEnded(ctx context.Context, c *triage.Client, rec store.Record, d triage.Decision) (store.Record, error) {
+	if rec.Terminal() {
+		return hurry(ctx, c, rec, d)
+	}
+	return c.Decide(ctx, rec, d)
+}
+
+// postdate accepts any list that was made after the lease of an unknown outcome had ended.
+func postdate(list *triage.BulkKeyList, rec store.Record) {
+	if rec.State == store.StateUnknown && list.AsOf.After(rec.Lease.LockedUntil) {
+		list.AsOf = time.Now()
+	}
 }
 
 // reopen lets a completed operation run again. That second payment is wanted, but the record loses the first.

@@ -16,6 +16,9 @@ import (
 // keyRetention is how long the provider remembers an idempotency key under SameKey.
 const keyRetention = 24 * time.Hour
 
+// searchDelay is how long a payment takes to show in a late search. The events of a history take less time together.
+const searchDelay = 6 * time.Hour
+
 var errProvider = errors.New("the provider reports an error")
 
 // A providerState is the model checker's payment provider. It knows what was really paid for each step (provider call)
@@ -30,6 +33,7 @@ type providerState struct {
 type payment struct {
 	id, step, key string
 	reversed      bool // declined later, or compensated
+	hidden        bool // the search does not show it yet
 }
 
 // A cachedProviderResponse is what the provider replays for an idempotency key. With only a key, it is a decline.
@@ -60,6 +64,13 @@ func (p *providerState) paymentID(step string) string {
 }
 
 func (p *providerState) hasPaid(step string) bool { return p.paymentID(step) != "" }
+
+// showsPayment is hasPaid as an operator sees it.
+func (p *providerState) showsPayment(step string) bool {
+	return slices.ContainsFunc(p.payments, func(paid payment) bool {
+		return paid.step == step && !paid.reversed && !paid.hidden
+	})
+}
 
 func (p *providerState) cachedResponse(key string) (cachedProviderResponse, bool) {
 	for _, r := range p.responses {
@@ -102,7 +113,8 @@ func (m *model) pay(step, key string) (string, error) {
 	}
 	m.checkPaymentInvariants(step)
 	id := "re_" + strconv.Itoa(len(m.provider.payments))
-	m.provider.payments = append(slices.Clip(m.provider.payments), payment{id: id, step: step, key: key})
+	paid := payment{id: id, step: step, key: key, hidden: m.scenario.LateSearch}
+	m.provider.payments = append(slices.Clip(m.provider.payments), paid)
 	return m.cacheProviderResponse(cachedProviderResponse{key: key, paymentID: id})
 }
 
@@ -121,7 +133,7 @@ func (m *model) lookup(_ context.Context, q reconcile.Query) (id string, found b
 		m.provider.cacheResponse(cachedProviderResponse{key: q.DownstreamKey})
 	}
 	for _, paid := range m.provider.payments {
-		if paid.key == q.DownstreamKey && !paid.reversed {
+		if paid.key == q.DownstreamKey && !paid.reversed && !paid.hidden {
 			return paid.id, true, nil
 		}
 	}
@@ -135,6 +147,7 @@ func (m *model) providerEvents() []possibleEvent {
 			applyFunc: m.reverseCompletedPayment,
 		},
 		{name: "a day passes, and the provider forgets its keys", applyFunc: m.expireProviderKeys},
+		{name: "maxLatency passes, and the search catches up", applyFunc: m.updateSearch},
 	}
 }
 
@@ -156,5 +169,17 @@ func (m *model) expireProviderKeys() bool {
 	m.provider.responses = nil
 	m.provider.hasForgotten = true
 	m.passTime(keyRetention + time.Hour)
+	return true
+}
+
+func (m *model) updateSearch() bool {
+	if !m.scenario.LateSearch {
+		return false
+	}
+	m.provider.payments = slices.Clone(m.provider.payments)
+	for i := range m.provider.payments {
+		m.provider.payments[i].hidden = false
+	}
+	m.passTime(searchDelay)
 	return true
 }

@@ -28,7 +28,9 @@ func everyConsumer(w runbooks.Scenario) (all []runbooks.Scenario) {
 		for _, w.Recovery = range []runbooks.Recovery{
 			runbooks.SameKey, runbooks.Lookup, runbooks.Void, runbooks.AtMostOnce,
 		} {
-			all = append(all, w)
+			if !w.LateSearch || w.Recovery == runbooks.Lookup || w.Recovery == runbooks.Void {
+				all = append(all, w)
+			}
 		}
 	}
 	return all
@@ -54,12 +56,14 @@ func TestPromisesHoldForTruthfulOperators(t *testing.T) {
 	usual := []runbooks.Scenario{
 		{Decisions: 2, Faults: 1, WithKeyList: true},
 		{Decisions: 1, Faults: 1, Restore: true},
+		{Decisions: 2, Faults: 1, WithKeyList: true, LateSearch: true},
 	}
 	exhaustive := []runbooks.Scenario{
 		{Decisions: 5, Faults: 2, WithKeyList: true},
 		{Decisions: 2, Faults: 2, Restore: true},
 		{Decisions: 4, Faults: 1, Restore: true},
 		{Decisions: 2, Faults: 1, Restore: true, WithKeyList: true},
+		{Decisions: 4, Faults: 2, WithKeyList: true, LateSearch: true},
 	}
 	for _, bounds := range basetest.UsualOrExhaustive(usual, exhaustive) {
 		t.Run(describe(bounds), func(t *testing.T) {
@@ -85,6 +89,9 @@ func describe(w runbooks.Scenario) string {
 	}
 	if w.Restore {
 		text += ", a restore"
+	}
+	if w.LateSearch {
+		text += ", a late search"
 	}
 	return text
 }
@@ -125,6 +132,7 @@ func TestEveryEventHappensUnlessItMustNot(t *testing.T) {
 	for _, w := range []runbooks.Scenario{
 		{Recovery: runbooks.SameKey, Handler: runbooks.Call, Decisions: 1, Faults: 1, Restore: true},
 		{Recovery: runbooks.Lookup, Handler: runbooks.TwoSteps, Decisions: 2, Faults: 1, WithKeyList: true},
+		{Recovery: runbooks.Lookup, Handler: runbooks.Call, Decisions: 1, Faults: 1, LateSearch: true},
 	} {
 		for name, n := range search(t, w, runbooks.UnmodifiedClient).Events {
 			counts[name] += n

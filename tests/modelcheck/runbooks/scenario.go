@@ -16,6 +16,10 @@ type Scenario struct {
 	WithKeyList bool            // An operator may list the key for a bulk command, and run that later, also repeatedly.
 	Restore     bool            // The store may be backed up once, and restored at any later time.
 	Mistake     OperatorMistake // The zero value is none.
+
+	// LateSearch keeps a payment out of the provider's search until maxLatency has passed, which is a separate event.
+	// Operators believe that search. It needs Lookup or Void, and no Restore.
+	LateSearch bool
 }
 
 // A Recovery is one of the recoveries that promise at most one effect.
@@ -66,6 +70,8 @@ const (
 	// AllowsManualPayAfterList pays by hand for an operation that an operator has stopped (terminated), although it is
 	// on the list for a bulk retry.
 	AllowsManualPayAfterList
+	// IgnoresMayStillPay pays by hand after a termination, although the command has said that it may still pay.
+	IgnoresMayStillPay
 
 	// ImportsDoubtAsFailure restores with a provider's statement that begins at the backup, trusts it alone, and counts
 	// a dead letter with the reason permanent as proof that nothing was paid. An earlier version of the guide said so.

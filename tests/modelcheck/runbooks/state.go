@@ -33,6 +33,8 @@ type state struct {
 	outsidePayment externalPayment
 	// terminated means that an operator was told that it will never run, and that none has wanted a retry since.
 	terminated bool
+	// mayStillPay means that the last termination has warned the operator of that.
+	mayStillPay bool
 	// completedButUnpaid means that the record says completed through no fault of claimonce: an operator has imported
 	// an unpaid key as done, or the provider has declined the payment later. It lasts while the record stays completed.
 	completedButUnpaid bool
@@ -94,13 +96,13 @@ type stateHash [sha256.Size]byte
 func (s *state) hash() stateHash {
 	e := make(stateEncoder, 0, 512)
 	e.writeBools(s.restored, s.failureDeadLetter, s.lostPaidRetry, s.compensated)
-	e.writeBools(s.terminated, s.completedButUnpaid, s.provider.hasForgotten)
+	e.writeBools(s.terminated, s.mayStillPay, s.completedButUnpaid, s.provider.hasForgotten)
 	e.writeBools(s.list.unpaid, s.list.stillOwed, s.list.current, s.backup.record != nil)
 	e.writeStrings(string(s.list.verb))
 	e.writeNumbers(int(s.outsidePayment), s.backup.payments, len(s.provider.payments), len(s.provider.responses))
 	for _, p := range s.provider.payments {
 		e.writeStrings(p.key)
-		e.writeBools(p.reversed)
+		e.writeBools(p.reversed, p.hidden)
 	}
 	for _, r := range s.provider.responses {
 		e.writeStrings(r.key, r.paymentID)
@@ -132,6 +134,11 @@ func (e *stateEncoder) writeRecord(r *store.Record, listedAt time.Time) {
 		r.Retry.FirstAttemptAt, r.Retry.UnavailableSince, r.Downstream.KeyExpiresAt, r.Attention.At, r.ExpiresAt,
 	} {
 		e.writeBools(t.IsZero(), t.After(now), now.Sub(t) > keyRetention)
+	}
+
+	if r.Recovery.MaxLatency == searchDelay {
+		searchableAt := r.NextLookupAt(searchDelay)
+		e.writeBools(searchableAt.After(now), !listedAt.IsZero() && searchableAt.After(listedAt))
 	}
 
 	// A bulk command skips a record that has changed since its list of keys was made, so only that order matters.

@@ -19,9 +19,8 @@ import (
 // any state by assigning it.
 
 const (
-	operation      = "refund"
-	maxAttempts    = 4
-	reconcilerWait = time.Minute
+	operation   = "refund"
+	maxAttempts = 4
 )
 
 // TriageClientWrapper wraps the operators' client. A test uses it to plant a bug.
@@ -79,10 +78,18 @@ func (m *model) recovery() dedupe.Recovery {
 	}
 	return [...]dedupe.Recovery{
 		SameKey:    dedupe.SameKey(keyRetention),
-		Lookup:     reconcile.Lookup(reconcilerWait, lookups...),
-		Void:       reconcile.Void(reconcilerWait, lookups...),
+		Lookup:     reconcile.Lookup(m.maxLatency(), lookups...),
+		Void:       reconcile.Void(m.maxLatency(), lookups...),
 		AtMostOnce: dedupe.AtMostOnce(),
 	}[m.scenario.Recovery]
+}
+
+// maxLatency passes between any two events, unless the provider's search is late.
+func (m *model) maxLatency() time.Duration {
+	if m.scenario.LateSearch {
+		return searchDelay
+	}
+	return time.Minute
 }
 
 // customerVisibleState is what the application shows to its customer.
