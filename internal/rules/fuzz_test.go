@@ -116,11 +116,10 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 		StepReliesOnKey: r.pick(3) == 0,
 		RunDeadline:     one(r, time.Time{}, time.Time{}, time.Time{}, noon, noon.Add(3*time.Hour)),
 	}
-	switch r.pick(15) {
 	if claim.Mode == store.RerunUnlessStarted {
 		claim.MaxLatency = maxLatency
 	}
-	switch r.pick(14) {
+	switch r.pick(15) {
 	case 0, 1, 2:
 		return claim
 	case 3:
