@@ -13,7 +13,7 @@ import (
 
 func theLogNamesANewerVersion(d *drill) {
 	d.meets(nil)
-	newWard(d.harness).spoil(keyOf(subject).StoreID(), "schema", &ddb.AttributeValueMemberN{Value: "99"})
+	newWard(d.harness).spoil(keyOf(subject).StoreID(), "co_schema", &ddb.AttributeValueMemberN{Value: "99"})
 	d.meetsBriefly(nil)
 	d.findsInLog("a record cannot be used", "newer version", keyOf(subject).Hash())
 }

@@ -90,13 +90,13 @@ func writingIsDenied(d *drill) {
 
 func aNewerVersionWroteTheRecord(d *drill) {
 	d.meets(nil)
-	newWard(d.harness).spoil(keyOf(subject).StoreID(), "schema", &ddb.AttributeValueMemberN{Value: "99"})
+	newWard(d.harness).spoil(keyOf(subject).StoreID(), "co_schema", &ddb.AttributeValueMemberN{Value: "99"})
 	wantTexts(d.t, d.types("inspect", exitFailed), "newer version")
 }
 
 func theRecordIsCorrupt(d *drill) {
 	d.meets(nil)
-	newWard(d.harness).spoil(keyOf(subject).StoreID(), "state", &ddb.AttributeValueMemberS{Value: "DONE"})
+	newWard(d.harness).spoil(keyOf(subject).StoreID(), "co_state", &ddb.AttributeValueMemberS{Value: "DONE"})
 	wantTexts(d.t, d.types("inspect", exitFailed), "attribute state", "deleted can run again")
 }
 

@@ -76,10 +76,13 @@ func TestActiveRegionOfVersion01IsFound(t *testing.T) {
 // The PostgreSQL store has the same test, so both stores use the same names.
 func TestAttributesAreNamedByTheStoredTags(t *testing.T) {
 	t.Parallel()
-	keyParts := map[string]string{"key.tenant": "tenant", "key.operation": "operation", "key.id": "key"}
+	exceptions := map[string]string{
+		"key.tenant": "co_tenant", "key.operation": "co_operation", "key.id": "co_key",
+		"expires_at": "expires_at", "attention_at": "attention_at",
+	}
 	for path, rec := range fieldtest.RecordPerField(t) {
 		it := mustEncode(t, rec)
-		if !hasAttribute(object(it), cmp.Or(keyParts[path], path)) {
+		if !hasAttribute(object(it), cmp.Or(exceptions[path], "co_"+path)) {
 			t.Errorf("got the item %s, want the attribute %s", wire(t, it), path)
 		}
 	}
@@ -101,7 +104,7 @@ func TestUnsetFieldsAreLeftOut(t *testing.T) {
 	t.Parallel()
 	record := mustEncode(t, store.Record{Key: store.Key{Operation: "o", ID: "k"}, State: store.StateRetryable})
 	got := slices.Sorted(maps.Keys(record))
-	if want := []string{"id", "key", "operation", "schema", "state"}; !slices.Equal(got, want) {
+	if want := []string{"co_key", "co_operation", "co_schema", "co_state", "id"}; !slices.Equal(got, want) {
 		t.Errorf("got attributes %q, want %q", got, want)
 	}
 }
@@ -173,45 +176,49 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 		"DDB05 a fraction":     {"expires_at", number("1796126400.5"), "expires_at"},
 		"DDB05 text":           {"expires_at", text("1796126400"), "expires_at"},
 		"DDB05 negative":       {"expires_at", number("-5"), "expires_at"},
-		"no schema":            {"schema", nil, "schema"},
-		"schema as text":       {"schema", text("1"), "schema"},
-		"unknown state":        {"state", text("sleeping"), "state"},
-		"absent as state":      {"state", text("absent"), "state"},
-		"no state":             {"state", nil, "state"},
-		"unknown mode":         {"recovery_mode", text("maybe"), "recovery_mode"},
-		"another tenant":       {"tenant", text("other"), "key"},
-		"another key":          {"key", text("other"), "key"},
-		"time with a fraction": {"locked_until", number("1.5"), "locked_until"},
-		"owner as number":      {"owner", number("1"), "owner"},
-		"flag as text":         {"imported", text("true"), "imported"},
-		"doubt as a flag":      {"doubt", &types.AttributeValueMemberBOOL{}, "doubt"},
-		"steps as text":        {"steps", text("charge"), "steps"},
-		"steps without lists":  {"steps", object(dynamo.Item{"name": text("pay")}), "steps"},
-		"steps without names":  {"steps", object(dynamo.Item{"provider_id": texts("1")}), "steps"},
+		"no schema":            {"co_schema", nil, "co_schema"},
+		"schema as text":       {"co_schema", text("1"), "co_schema"},
+		"unknown state":        {"co_state", text("sleeping"), "co_state"},
+		"absent as state":      {"co_state", text("absent"), "co_state"},
+		"no state":             {"co_state", nil, "co_state"},
+		"unknown mode":         {"co_recovery_mode", text("maybe"), "co_recovery_mode"},
+		"another tenant":       {"co_tenant", text("other"), "co_key"},
+		"another key":          {"co_key", text("other"), "co_key"},
+		"time with a fraction": {"co_locked_until", number("1.5"), "co_locked_until"},
+		"owner as number":      {"co_owner", number("1"), "co_owner"},
+		"flag as text":         {"co_imported", text("true"), "co_imported"},
+		"doubt as a flag":      {"co_doubt", &types.AttributeValueMemberBOOL{}, "co_doubt"},
+		"steps as text":        {"co_steps", text("charge"), "co_steps"},
+		"steps without lists":  {"co_steps", object(dynamo.Item{"name": text("pay")}), "co_steps"},
+		"steps without names":  {"co_steps", object(dynamo.Item{"provider_id": texts("1")}), "co_steps"},
 
-		"too few ids":  {"steps", object(dynamo.Item{"name": texts("a", "b"), "provider_id": texts("1")}), "steps"},
-		"too many ids": {"steps", object(dynamo.Item{"name": texts("a"), "provider_id": texts("1", "2")}), "steps"},
-		"step in no known state": {
-			"steps", object(dynamo.Item{"name": texts("pay"), "state": texts("sleeping")}), "steps.state",
+		"too few ids": {
+			"co_steps", object(dynamo.Item{"name": texts("a", "b"), "provider_id": texts("1")}), "co_steps",
 		},
-		"labels as text": {"labels", text("17"), "labels"},
-		"result as text": {"result", text("ok"), "result"},
+		"too many ids": {
+			"co_steps", object(dynamo.Item{"name": texts("a"), "provider_id": texts("1", "2")}), "co_steps",
+		},
+		"step in no known state": {
+			"co_steps", object(dynamo.Item{"name": texts("pay"), "state": texts("sleeping")}), "co_steps.state",
+		},
+		"labels as text": {"co_labels", text("17"), "co_labels"},
+		"result as text": {"co_result", text("ok"), "co_result"},
 		"status as text": {
-			"result", &types.AttributeValueMemberM{Value: dynamo.Item{"status": text("200")}}, "result.status",
+			"co_result", &types.AttributeValueMemberM{Value: dynamo.Item{"status": text("200")}}, "co_result.status",
 		},
 		"body as text": {
-			"result", &types.AttributeValueMemberM{Value: dynamo.Item{"body": text("x")}}, "result.body",
+			"co_result", &types.AttributeValueMemberM{Value: dynamo.Item{"body": text("x")}}, "co_result.body",
 		},
 		"headers of odd length": {
-			"result",
+			"co_result",
 			&types.AttributeValueMemberM{
 				Value: dynamo.Item{"headers": &types.AttributeValueMemberL{Value: []types.AttributeValue{text("x")}}},
 			},
-			"result.headers",
+			"co_result.headers",
 		},
-		"unknown attention bits":   {"needs_attention", number("256"), "needs_attention"},
-		"fence beyond 64 bits":     {"fence", number("99999999999999999999"), "fence"},
-		"attempt with an exponent": {"attempt", number("1e400"), "attempt"},
+		"unknown attention bits":   {"co_needs_attention", number("256"), "co_needs_attention"},
+		"fence beyond 64 bits":     {"co_fence", number("99999999999999999999"), "co_fence"},
+		"attempt with an exponent": {"co_attempt", number("1e400"), "co_attempt"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -239,7 +246,8 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 func TestNewerSchemaIsJudgedBeforeAnythingElse(t *testing.T) {
 	t.Parallel()
 	newer := dynamo.Item{
-		"schema": &types.AttributeValueMemberN{Value: "2"}, "state": &types.AttributeValueMemberS{Value: "sleeping"},
+		"co_schema":  &types.AttributeValueMemberN{Value: "2"},
+		"co_state":   &types.AttributeValueMemberS{Value: "sleeping"},
 		"expires_at": &types.AttributeValueMemberS{Value: "soon"},
 	}
 	if _, err := dynamo.Decode(store.Key{}, newer); !errors.Is(err, store.ErrNewerSchema) {
@@ -456,7 +464,7 @@ func TestResultOfALaterReleaseIsNotReplayed(t *testing.T) {
 	if _, err := dynamo.Decode(rec.Key, record); err != nil {
 		t.Fatalf("as it is: %v", err)
 	}
-	record["result"].(*types.AttributeValueMemberM).Value["shredded"] = &types.AttributeValueMemberS{Value: "yes"}
+	record["co_result"].(*types.AttributeValueMemberM).Value["shredded"] = &types.AttributeValueMemberS{Value: "yes"}
 	if _, err := dynamo.Decode(rec.Key, record); !errors.Is(err, store.ErrNewerSchema) {
 		t.Errorf("with a member that is not known: got %v, want ErrNewerSchema", err)
 	}

@@ -63,6 +63,7 @@ func onEachLayout(t *testing.T, test func(*testing.T, shared, sharedtable.Layout
 		{PartitionKey: "pk", TTL: "ttl"},
 		{PartitionKey: "id", TTL: "expiration"},
 		{PartitionKey: "name", SortKey: "id"},
+		{PartitionKey: "tenant", SortKey: "key", TTL: "ended_at"},
 	} {
 		t.Run(fmt.Sprint(l), func(t *testing.T) {
 			t.Parallel()
@@ -183,7 +184,7 @@ func TestPurgeKeepsAnExpiredItemThatIsNoWholeRecord(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	it := mustEncode(t, sample(t, "completed"))
-	it["state"] = text("torn")
+	it["co_state"] = text("torn")
 	h.putItem(t, it)
 	if deleted := h.purge(t, noon.AddDate(1, 0, 0), 0); deleted != 0 {
 		t.Errorf("deleted %d items, want none", deleted)
@@ -241,7 +242,9 @@ func TestLayoutIsReadOncePerProcess(t *testing.T) {
 // PutItem would accept a record on each of these tables, and the condition on "id" would not find an earlier one.
 func TestNothingIsWrittenUnderGuessedKeys(t *testing.T) {
 	t.Parallel()
-	for _, l := range []sharedtable.Layout{{PartitionKey: "id", SortKey: "revision"}, {PartitionKey: "revision"}} {
+	for _, l := range []sharedtable.Layout{
+		{PartitionKey: "id", SortKey: "co_revision"}, {PartitionKey: "co_revision"},
+	} {
 		for code, needsOperator := range map[string]bool{"AccessDeniedException": true, "ThrottlingException": false} {
 			synctest.Test(t, func(t *testing.T) {
 				h := newShared(t, l)
@@ -285,10 +288,10 @@ func TestUnknownTTLAttributeIsLoggedAndAskedForAgain(t *testing.T) {
 func TestTableThatUsesARecordsAttributeTakesNoWrite(t *testing.T) {
 	t.Parallel()
 	for name, l := range map[string]sharedtable.Layout{
-		"key":        {PartitionKey: "key"},
-		"state":      {PartitionKey: "id", SortKey: "state"},
-		"created_at": {PartitionKey: "id", TTL: "created_at"},
-		"attempt":    {PartitionKey: "id", TTL: "attempt"},
+		"co_key":        {PartitionKey: "co_key"},
+		"co_state":      {PartitionKey: "id", SortKey: "co_state"},
+		"co_created_at": {PartitionKey: "id", TTL: "co_created_at"},
+		"co_attempt":    {PartitionKey: "id", TTL: "co_attempt"},
 	} {
 		h := newShared(t, l)
 		for _, err := range []error{h.claim(t, samples()["claimed"]), h.store.Check(t.Context())} {
@@ -335,18 +338,19 @@ func TestPlanNeverPutsTTLOnAnAttributeThatOthersMayUse(t *testing.T) {
 	}
 }
 
-func TestOtherIndexIsRejectedOnlyIfRecordsWouldJoinItOrBreakIt(t *testing.T) {
+// DynamoDB rejects an item if an attribute has another type than an index's key of the same name.
+func TestAnotherProgramsIndexNeitherStopsNorHoldsRecords(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		hashKey   string
-		createdAt types.ScalarAttributeType
-		usable    bool
+		hashKey, sortKey string
+		sortType         types.ScalarAttributeType
 	}{
-		{"customer_id", types.ScalarAttributeTypeN, true},
-		{"customer_id", types.ScalarAttributeTypeS, false}, // DynamoDB would reject each record.
-		{"tenant", types.ScalarAttributeTypeN, false},
-		{"id", types.ScalarAttributeTypeN, false},
-		{"ttl", types.ScalarAttributeTypeN, false}, // Records get the table's TTL attribute.
+		{"customer_id", "created_at", "S"},
+		{"customer_id", "expires_at", "N"},
+		{"tenant", "created_at", "N"},
+		{"id", "created_at", "N"},
+		{"state", "id", "S"},
+		{"owner", "key", "N"},
 	} {
 		e := env{client: clientOf(awstest.New()), table: "app"}
 		table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly, ttl: "ttl"}.
@@ -356,14 +360,14 @@ func TestOtherIndexIsRejectedOnlyIfRecordsWouldJoinItOrBreakIt(t *testing.T) {
 			Projection: &types.Projection{ProjectionType: types.ProjectionTypeKeysOnly},
 			KeySchema: []types.KeySchemaElement{
 				{AttributeName: &c.hashKey, KeyType: types.KeyTypeHash},
-				{AttributeName: aws.String("created_at"), KeyType: types.KeyTypeRange},
+				{AttributeName: &c.sortKey, KeyType: types.KeyTypeRange},
 			},
 		}
 		_, err := e.client.UpdateTable(t.Context(), &dynamodb.UpdateTableInput{
 			TableName: &e.table, GlobalSecondaryIndexUpdates: []types.GlobalSecondaryIndexUpdate{{Create: &index}},
 			AttributeDefinitions: []types.AttributeDefinition{
 				{AttributeName: &c.hashKey, AttributeType: types.ScalarAttributeTypeS},
-				{AttributeName: aws.String("created_at"), AttributeType: c.createdAt},
+				{AttributeName: &c.sortKey, AttributeType: c.sortType},
 			},
 		})
 		if err != nil {
@@ -372,8 +376,12 @@ func TestOtherIndexIsRejectedOnlyIfRecordsWouldJoinItOrBreakIt(t *testing.T) {
 		s, _ := newStore(t, e.client, e.table, dynamo.Config{})
 		rec := samples()["completed"]
 		_, err = s.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(noon), rec)
-		if c.usable && err != nil || !c.usable && !errors.Is(err, store.ErrMisconfigured) {
-			t.Errorf("%+v: got %v", c, err)
+		if err := errors.Join(err, s.Check(t.Context())); err != nil {
+			t.Errorf("%+v: %v", c, err)
+		}
+		out, err := e.client.Scan(t.Context(), &dynamodb.ScanInput{TableName: &e.table, IndexName: index.IndexName})
+		if err != nil || len(out.Items) > 0 {
+			t.Errorf("%+v: got %v, %v, want an empty index", c, out, err)
 		}
 	}
 }
@@ -390,10 +398,10 @@ func TestSetupSaysWhyItAddsNothingToATable(t *testing.T) {
 		"its key pk is not a string": func(in *dynamodb.CreateTableInput) {
 			in.AttributeDefinitions[0].AttributeType = types.ScalarAttributeTypeN
 		},
-		"it has an index on tenant": func(in *dynamodb.CreateTableInput) {
-			in.AttributeDefinitions = append(in.AttributeDefinitions, define("tenant", "S"))
+		"it has an index on expires_at": func(in *dynamodb.CreateTableInput) {
+			in.AttributeDefinitions = append(in.AttributeDefinitions, define("expires_at", "S"))
 			in.GlobalSecondaryIndexes = []types.GlobalSecondaryIndex{{
-				IndexName: new("by-tenant"), KeySchema: hash("tenant"),
+				IndexName: new("by-expiry"), KeySchema: hash("expires_at"),
 				Projection: &types.Projection{ProjectionType: types.ProjectionTypeAll},
 			}}
 		},

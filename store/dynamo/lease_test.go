@@ -299,7 +299,7 @@ func TestDDB10_RenewalsGoOnAfterErrors(t *testing.T) {
 func lockedUntil(t *testing.T, h harness, key store.Key) time.Time {
 	t.Helper()
 	var n struct{ N json.Number }
-	raw, err := json.Marshal(wireValue(t, h.item(t, key.StoreID())["locked_until"]))
+	raw, err := json.Marshal(wireValue(t, h.item(t, key.StoreID())["co_locked_until"]))
 	if err := errors.Join(err, json.Unmarshal(raw, &n)); err != nil {
 		t.Fatal(err)
 	}

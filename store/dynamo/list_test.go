@@ -163,14 +163,14 @@ func TestBrowseTellsOfWhatItCannotRead(t *testing.T) {
 	const millis = "1767225600000"
 	for id, wrote := range map[string]map[string]types.AttributeValue{
 		"0:6:refundlate": {
-			"schema": number("1"), "operation": text("refund"), "key": text("late"),
-			"state": text("completed"), "expires_at": number(millis),
+			"co_schema": number("1"), "co_operation": text("refund"), "co_key": text("late"),
+			"co_state": text("completed"), "expires_at": number(millis),
 		},
 		"0:6:refundtorn": {
-			"schema": number("1"), "operation": text("refund"), "key": text("torn"), "state": text("torn"),
+			"co_schema": number("1"), "co_operation": text("refund"), "co_key": text("torn"), "co_state": text("torn"),
 		},
-		"0:6:refundbare":    {"operation": text("refund"), "state": text("completed")},
-		"0:6:refundforeign": {"state": text("completed")},
+		"0:6:refundbare":    {"co_operation": text("refund"), "co_state": text("completed")},
+		"0:6:refundforeign": {"co_state": text("completed")},
 		"order-1":           {"status": text("DONE"), "expires_at": number(millis)},
 		"order-2":           {"status": text("DONE")},
 	} {
@@ -187,8 +187,8 @@ func TestBrowseTellsOfWhatItCannotRead(t *testing.T) {
 		}
 	}})
 	want := map[string]string{
-		"0:6:refundlate": "expires_at", "0:6:refundtorn": "state",
-		"0:6:refundbare": "schema",
+		"0:6:refundlate": "expires_at", "0:6:refundtorn": "co_state",
+		"0:6:refundbare": "co_schema",
 	}
 	if err != nil || len(found.Records) != 1 || !maps.Equal(got, want) {
 		t.Errorf("found %d records, %v, and could not read %v; want 1 record, and %v",

@@ -79,7 +79,7 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 		want   []string
 	}{
 		"nothing":  {func(*table) {}, nil},
-		"its key":  {func(d *table) { d.key = "tenant" }, []string{"its key tenant has the name"}},
+		"its key":  {func(d *table) { d.key = "co_tenant" }, []string{"its key co_tenant has the name"}},
 		"no index": {func(d *table) { d.index = "" }, []string{"has no index", "claimonce table create"}},
 		"index without sort key": {
 			func(d *table) { d.index = "attention_shard S" },
@@ -93,14 +93,14 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 		},
 		"TTL off": {func(d *table) { d.ttl = "" }, nil},
 		"TTL elsewhere": {
-			func(d *table) { d.ttl = "ended_at" }, []string{"its TTL is on the attribute ended_at"},
+			func(d *table) { d.ttl = "co_ended_at" }, []string{"its TTL is on the attribute co_ended_at"},
 		},
 		"all of it": {
 			func(d *table) {
-				*d = table{key: "key", index: "x S", projection: types.ProjectionTypeAll, ttl: "fence"}
+				*d = table{key: "co_key", index: "x S", projection: types.ProjectionTypeAll, ttl: "co_fence"}
 			},
 			[]string{
-				"its key key", "the keys of its index", "is ALL", "its TTL is on",
+				"its key co_key", "the keys of its index", "is ALL", "its TTL is on",
 			},
 		},
 	} {
@@ -147,7 +147,7 @@ func TestSetupAddsAMissingIndexButNeverTTL(t *testing.T) {
 		},
 		"no index":    {there: &table{key: "id", ttl: "expires_at"}, added: []string{"index attention"}},
 		"other names": {there: &table{key: "pk", ttl: "ttl"}, added: []string{"index attention"}},
-		"unusable":    {there: &table{key: "key", ttl: "ttl"}, problems: 2},
+		"unusable":    {there: &table{key: "co_key", ttl: "ttl"}, problems: 2},
 		"another index": {
 			there: &table{key: "id", index: "x S", projection: types.ProjectionTypeAll, ttl: "expires_at"}, problems: 2,
 		},

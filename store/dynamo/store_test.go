@@ -109,7 +109,7 @@ func TestTableUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the 
 
 func TestDDB22_OpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets the environment
 	server := awstest.New()
-	table{key: "key"}.make(t, clientOf(server), "wrong")
+	table{key: "co_key"}.make(t, clientOf(server), "wrong")
 	denied := awstest.New()
 	denied.Inject(awstest.FailBefore("", 400, "AccessDeniedException"))
 	url, rejecting := serve(t, server), serve(t, denied)
@@ -128,7 +128,7 @@ func TestDDB22_OpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel /
 		"missing table": {local(url), "records", []string{
 			"table records in region eu-central-1", "there is no such table", "claimonce table create --table records",
 		}},
-		"wrong table": {local(url), "wrong", []string{"table wrong in region eu-central-1", "its key key has"}},
+		"wrong table": {local(url), "wrong", []string{"table wrong in region eu-central-1", "its key co_key has"}},
 		"access denied": {
 			local(rejecting), "records",
 			[]string{"table records in region eu-central-1", "lack a permission", "DescribeTable"},

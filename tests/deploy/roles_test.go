@@ -144,7 +144,7 @@ func (d *deployment) denials(t *testing.T) {
 	onTable := func(fields string) string { return fmt.Sprintf(`{"TableName": %q%s}`, table, fields) }
 	item := func(id string) string { return onTable(`, "Item": {"id": {"S": "` + id + `"}}`) }
 	key := func(id string) string { return onTable(`, "Key": {"id": {"S": "` + id + `"}}`) }
-	region := onTable(`, "Item": {"id": {"S": "~region"}, "active_region": {"S": "us-east-1"}}`)
+	region := onTable(`, "Item": {"id": {"S": "~region"}, "co_active_region": {"S": "us-east-1"}}`)
 	receive := fmt.Sprintf(`{"QueueUrl": %q, "WaitTimeSeconds": 1}`, d.Queues["payouts.fifo"])
 	decision := fmt.Sprintf(`{"RequestItems": {%q: [{"DeleteRequest": {"Key": %s}}]}}`,
 		auditTable, `{"operation": {"S": "decisions"}, "entry_at": {"S": "1"}}`)

@@ -177,16 +177,20 @@ func checkClaimCondition(ctx context.Context, w *awsEnv) error {
 		wins bool
 	}{
 		{"an absent id", nil, true},
-		{"an expired item", dynamoItem{"expires_at": numberAttr(strconv.Itoa(now)), "schema": numberAttr("1")}, true},
+		{
+			"an expired item",
+			dynamoItem{"expires_at": numberAttr(strconv.Itoa(now)), "co_schema": numberAttr("1")},
+			true,
+		},
 		{
 			"an item that expires in a second",
-			dynamoItem{"expires_at": numberAttr(strconv.Itoa(now + 1)), "schema": numberAttr("1")},
+			dynamoItem{"expires_at": numberAttr(strconv.Itoa(now + 1)), "co_schema": numberAttr("1")},
 			false,
 		},
-		{"an item without expiry", dynamoItem{"schema": numberAttr("1")}, false},
+		{"an item without expiry", dynamoItem{"co_schema": numberAttr("1")}, false},
 		{
 			"an expired item of a newer schema",
-			dynamoItem{"expires_at": numberAttr("1"), "schema": numberAttr("2")},
+			dynamoItem{"expires_at": numberAttr("1"), "co_schema": numberAttr("2")},
 			false,
 		},
 	} {
@@ -199,8 +203,7 @@ func checkClaimCondition(ctx context.Context, w *awsEnv) error {
 		}
 		_, err := w.dynamo.PutItem(ctx, &dynamodb.PutItemInput{
 			TableName: &w.table.name, Item: dynamoItem{"id": stringAttr(id), "revision": stringAttr("new")},
-			ConditionExpression:       aws.String(absentCondition + " OR (expires_at <= :t AND #schema <= :schema)"),
-			ExpressionAttributeNames:  map[string]string{"#schema": "schema"},
+			ConditionExpression:       aws.String(absentCondition + " OR (expires_at <= :t AND co_schema <= :schema)"),
 			ExpressionAttributeValues: dynamoItem{":t": numberAttr(strconv.Itoa(now)), ":schema": numberAttr("1")},
 		})
 		switch {

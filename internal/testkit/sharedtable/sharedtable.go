@@ -94,15 +94,15 @@ func (l Layout) createTableInput(name string) *dynamodb.CreateTableInput {
 }
 
 func (l Layout) foreignItems() (all []item) {
-	expired := item{"schema": number("1"), "expires_at": number("1000"), "revision": text("7")}
+	expired := item{"co_schema": number("1"), "expires_at": number("1000"), "co_revision": text("7")}
 	for id, attributes := range map[string]item{
 		"USER#1":      expired,
 		"USER#2":      {"email": text("ann@example.com")},
 		"~check":      {"email": text("bob@example.com")},
 		Lookalike:     expired,
-		"1:23:456781": {"schema": number("1"), "state": text("in_progress")},
-		"1:23:456782": {"schema": number("99"), "expires_at": number("1000")},
-		"1:23:456783": {"schema": text("v1"), "expires_at": text("yesterday")},
+		"1:23:456781": {"co_schema": number("1"), "co_state": text("in_progress")},
+		"1:23:456782": {"co_schema": number("99"), "expires_at": number("1000")},
+		"1:23:456783": {"co_schema": text("v1"), "expires_at": text("yesterday")},
 		"1:23:456784": {"email": text("cem@example.com")},
 	} {
 		it := maps.Clone(attributes)

@@ -1,0 +1,155 @@
+package dynamo
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+	"time"
+	"unicode/utf8"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// This file turns a [store.Record] into a DynamoDB item. decode.go does the reverse. Times and durations are in
+// milliseconds. Unset fields are left out to keep items small, but an empty slice or map differs from nil.
+
+// encodeRecord makes the item of a record, for the table that Setup creates. [layout.encode] fits it to any table.
+func encodeRecord(rec *store.Record) (item, error) {
+	const usualTexts, usualNumbers = 14, 12
+	e := itemEncoder{
+		texts:   make([]types.AttributeValueMemberS, 0, usualTexts),
+		numbers: make([]types.AttributeValueMemberN, 0, usualNumbers),
+	}
+	it := make(item, usualTexts+usualNumbers)
+	e.putFields(it, recordFields, rec)
+	it[attrID] = e.text(rec.Key.StoreID())
+	if rec.Schema == 0 { // The conditions of writes compare the schema, so it is never left out.
+		it[attrSchema] = e.number(0)
+	}
+	if shard := indexShard(rec); shard != "" {
+		it[attrShard] = e.text(shard)
+	}
+	if !rec.ExpiresAt.IsZero() {
+		at := expiryOf(rec)
+		if at <= 0 || at >= maxExpirySeconds {
+			return nil, fmt.Errorf("ExpiresAt is %v, which no item can hold", rec.ExpiresAt)
+		}
+		it[attrExpiresAt] = e.number(at)
+	}
+	return it, nil
+}
+
+// An itemEncoder makes the values of one item. It keeps texts and numbers in two slices, because a separate allocation
+// for each would make up most of a write's allocations.
+type itemEncoder struct {
+	texts   []types.AttributeValueMemberS
+	numbers []types.AttributeValueMemberN
+}
+
+// putFields adds the fields of the struct that from points to.
+func (e *itemEncoder) putFields(it item, fields []storedField, from any) {
+	v := reflect.ValueOf(from).Elem()
+	for _, f := range fields {
+		if field := v.FieldByIndex(f.index); !isUnset(field) {
+			it[f.name] = e.value(field)
+		}
+	}
+}
+
+func isUnset(v reflect.Value) bool {
+	if t, ok := reflect.TypeAssert[time.Time](v); ok {
+		return t.IsZero() // A zero time can have a location.
+	}
+	return v.IsZero()
+}
+
+func (e *itemEncoder) value(v reflect.Value) types.AttributeValue {
+	if v.Kind() == reflect.String {
+		return e.text(v.String())
+	}
+	switch p := v.Addr().Interface().(type) {
+	case *time.Time:
+		return e.number(p.UnixMilli())
+	case *time.Duration:
+		return e.number(p.Milliseconds())
+	case *int, *int64:
+		return e.number(v.Int())
+	case *store.AttentionReason:
+		return e.number(int64(*p))
+	case *store.State:
+		return e.text(p.String())
+	case *store.StepState:
+		return e.text(p.String())
+	case *store.RecoveryMode:
+		return e.text(p.String())
+	case *bool:
+		return &types.AttributeValueMemberBOOL{Value: *p}
+	case *[]byte:
+		return &types.AttributeValueMemberB{Value: *p}
+	case *map[string]string:
+		return encodeStringMap(*p)
+	case *[]store.Step:
+		return e.steps(*p)
+	case **store.Result:
+		return e.nested(resultFields, *p)
+	case *[]store.OutboxMessage:
+		return e.messages(*p)
+	}
+	panic("dynamo: no format for " + v.Type().String()) // A test encodes every field.
+}
+
+func (e *itemEncoder) nested(fields []storedField, from any) types.AttributeValue {
+	it := item{}
+	e.putFields(it, fields, from)
+	return &types.AttributeValueMemberM{Value: it}
+}
+
+func (e *itemEncoder) messages(messages []store.OutboxMessage) types.AttributeValue {
+	list := make([]types.AttributeValue, len(messages))
+	for i := range messages {
+		list[i] = e.nested(messageFields, &messages[i])
+	}
+	return &types.AttributeValueMemberL{Value: list}
+}
+
+func (e *itemEncoder) text(v string) types.AttributeValue {
+	if len(e.texts) == cap(e.texts) || !utf8.ValidString(v) {
+		return stringOrBinaryValue(v)
+	}
+	e.texts = append(e.texts, types.AttributeValueMemberS{Value: v})
+	return &e.texts[len(e.texts)-1]
+}
+
+func (e *itemEncoder) number(v int64) types.AttributeValue {
+	if len(e.numbers) == cap(e.numbers) {
+		return numberValue(v)
+	}
+	e.numbers = append(e.numbers, types.AttributeValueMemberN{Value: strconv.FormatInt(v, 10)})
+	return &e.numbers[len(e.numbers)-1]
+}
+
+// encodeStringMap makes the list name, value, name, value, …, because a DynamoDB map could not hold every name.
+func encodeStringMap(m map[string]string) types.AttributeValue {
+	list := make([]types.AttributeValue, 0, 2*len(m))
+	for _, name := range slices.Sorted(maps.Keys(m)) {
+		list = append(list, stringOrBinaryValue(name), stringOrBinaryValue(m[name]))
+	}
+	return &types.AttributeValueMemberL{Value: list}
+}
+
+// stringOrBinaryValue stores invalid UTF-8 as bytes, because the SDK would silently replace it with U+FFFD. Headers and
+// error texts may hold anything.
+func stringOrBinaryValue(v string) types.AttributeValue {
+	if !utf8.ValidString(v) {
+		return &types.AttributeValueMemberB{Value: []byte(v)}
+	}
+	return &types.AttributeValueMemberS{Value: v}
+}
+
+func numberValue(v int64) types.AttributeValue {
+	return &types.AttributeValueMemberN{Value: strconv.FormatInt(v, 10)}
+}
