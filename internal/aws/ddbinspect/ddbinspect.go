@@ -17,6 +17,12 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
+// The keys of an audit table. The store knows them too, so that it can reject that table if the two are mixed up.
+const (
+	AuditPartitionKey = "operation"
+	AuditSortKey      = "entry_at"
+)
+
 // StatusProblems says so if a table's status allows no reads and writes.
 func StatusProblems(t *types.TableDescription) []string {
 	if s := t.TableStatus; s != "" && s != types.TableStatusActive && s != types.TableStatusUpdating {

@@ -30,8 +30,8 @@ const KeepForever time.Duration = -1
 // The partition key holds the tenant, the operation and the key's hash, never the key itself. The sort key holds the
 // time and the ID, so an entry that is written twice replaces itself. Entries that are kept forever lack expires_at.
 const (
-	attrOperation      = "operation"
-	attrEntryAt        = "entry_at"
+	attrOperation      = ddbinspect.AuditPartitionKey
+	attrEntryAt        = ddbinspect.AuditSortKey
 	attrExpiresAt      = "expires_at"
 	attrEntry          = "entry" // JSON
 	droppedPartition   = "dropped"
