@@ -61,10 +61,11 @@ func (e *itemEncoder) putFields(it item, fields []storedField, from any) {
 }
 
 func isUnset(v reflect.Value) bool {
-	if t, ok := reflect.TypeAssert[time.Time](v); ok {
-		return t.IsZero() // A zero time can have a location.
+	if v.Kind() != reflect.Struct {
+		return v.IsZero()
 	}
-	return v.IsZero()
+	t, isTime := reflect.TypeAssert[time.Time](v)
+	return isTime && t.IsZero() // A zero time can have a location.
 }
 
 func (e *itemEncoder) value(v reflect.Value) types.AttributeValue {
