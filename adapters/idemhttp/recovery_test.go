@@ -135,9 +135,22 @@ func TestOperatorAllowsARetryOfARequestThatUsedUpItsAttempts(t *testing.T) {
 	h.WantStateAndRuns(store.StateUnknown, 1)
 	h.decide(rules.Resolve{To: store.StateRetryable})
 	h.typed("ch_1", nil)
-	h.PostAndWantResponse("503 attempts_exhausted retry")
 	h.PostAndWantResponse("201")
 	h.PostAndWantResponse("201 replayed")
+}
+
+func TestRequestThatFindsTheAttemptsUsedUpGetsA503(t *testing.T) {
+	t.Parallel()
+	h := newHarness(t, memstore.New(), func(c *idemhttp.Config) { c.Dedupe.MaxAttempts = 2 }).under(lookupRecovery())
+	h.ServeInProcess(h.ProtectedHandler(charge, say(503, "")))
+	h.PostAndWantResponse(crashed)
+
+	// This handler is rejected, which uses up the last attempt.
+	h.under(dedupe.AtMostOnce()).ServeInProcess(h.ProtectedHandler(say(201, receipt)))
+	h.PostAndWantResponse("503 attempts_exhausted retry")
+
+	h.under(lookupRecovery()).ServeInProcess(h.ProtectedHandler(charge, say(201, receipt)))
+	h.PostAndWantResponse("201")
 }
 
 func TestStatusesInTheOtherModes(t *testing.T) {

@@ -117,6 +117,10 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 		RunDeadline:     one(r, time.Time{}, time.Time{}, time.Time{}, noon, noon.Add(3*time.Hour)),
 	}
 	switch r.pick(15) {
+	if claim.Mode == store.RerunUnlessStarted {
+		claim.MaxLatency = maxLatency
+	}
+	switch r.pick(14) {
 	case 0, 1, 2:
 		return claim
 	case 3:
@@ -136,6 +140,7 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 			Owner: owner, Cause: cause, Reason: "no", Draining: r.pick(4) == 0, Unavailable: r.pick(2) == 0,
 			Delay: one(r, 0, time.Minute, 1<<62), StepOutcomes: ends, GivesUp: len(rec.Steps)%2 == rec.Retry.Attempt%2,
 			Claim: one(r, nil, &claim), ExpectedRevision: one(r, "", rec.Revision, "other"),
+			StepRejected: cause == rules.CausePlainError && len(*r)%3 == 0,
 		}
 	case 14:
 		return rules.Exhaust{}

@@ -32,9 +32,10 @@ var uncheckedDurations = []string{
 	// claimonce reports these.
 	"consumer.Event.", "consumer.TenantLimiter.", "dedupe.Transition.", "dedupe.Reply.", "dedupe/outcome.",
 	"dedupe/reconcile.Event.", "ops/audit.Entry.", "ops/admin.Plan.", "queue.Settlement.", "store.Record.",
-	"ops/admin.ScanProgress.",
+	"ops/admin.ScanProgress.", "store.Recovery.",
 	// Adapters and tests set these.
 	"queue.Capabilities.", "store.Capabilities.", "ops/admin.Redriver.", "adapters/adaptertest.", "localstack/awstest.",
+	"queue.Message.",
 	// A tiny value fails the test, with a message that shows it.
 	"localstack/localtest.Stack.Timeout",
 	// Callers may compute these from a deadline. A tiny value means no wait, or the usual back-off.
