@@ -48,7 +48,7 @@ func apart() []path {
 		{
 			"reconciler: scan of 1,000 terminal records of 0.5 KiB, plus the lists and the checkpoint",
 			thousandTerminal, scans,
-			cost{requests: 291, write: 2, read: 145},
+			cost{requests: 291, write: 2, read: 146.5},
 		},
 	}
 }

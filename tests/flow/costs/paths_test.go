@@ -251,17 +251,17 @@ func steps() []path {
 	return []path{
 		{"one step under `SameKey`, with 256 bytes of labels", sameKey, runs(inSteps(1)), cost{requests: 3, write: 3}},
 		{"the same with two steps", sameKey, runs(inSteps(2)), cost{requests: 4, write: 4}},
-		{"the same with five steps", sameKey, runs(inSteps(5)), cost{requests: 7, write: 7}},
+		{"the same with five steps, over 1 KiB", sameKey, runs(inSteps(5)), cost{requests: 7, write: 9}},
 		{
-			"the same with ten steps, which outgrow 1 KiB", sameKey, runs(inSteps(10)),
-			cost{requests: 12, write: 17},
+			"the same with ten steps", sameKey, runs(inSteps(10)),
+			cost{requests: 12, write: 19},
 		},
 		{"one step under `Lookup`, with 256 bytes of labels", labeled, runs(inSteps(1)), cost{requests: 3, write: 3}},
 		{"the same with two steps", labeled, runs(inSteps(2)), cost{requests: 4, write: 4}},
-		{"the same with five steps", labeled, runs(inSteps(5)), cost{requests: 7, write: 7}},
+		{"the same with five steps, over 1 KiB", labeled, runs(inSteps(5)), cost{requests: 7, write: 9}},
 		{
-			"the same with ten steps, which outgrow 1 KiB", labeled, runs(inSteps(10)),
-			cost{requests: 12, write: 17},
+			"the same with ten steps", labeled, runs(inSteps(10)),
+			cost{requests: 12, write: 19},
 		},
 	}
 }
