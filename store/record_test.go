@@ -13,7 +13,7 @@ func TestEveryFieldHasAStoredName(t *testing.T) {
 	t.Parallel()
 	records := fieldtest.RecordPerField(t) // It reports each field without a tag.
 	for _, name := range []string{
-		"doubt", "heartbeat_at", "key.id", "steps.provider_id", "result.outbox_messages.body",
+		"unknown_effect", "heartbeat_at", "key.id", "steps.provider_id", "result.outbox_messages.body",
 	} {
 		if _, ok := records[name]; !ok {
 			t.Errorf("no field is stored as %s", name)
@@ -21,19 +21,20 @@ func TestEveryFieldHasAStoredName(t *testing.T) {
 	}
 }
 
-func TestUnknownDoubtNeverReadsAsSafe(t *testing.T) {
+func TestInvalidUnknownEffectNeverReadsAsSafe(t *testing.T) {
 	t.Parallel()
-	for doubt, want := range map[store.Doubt]error{
-		store.DoubtOpen: nil, store.DoubtResolvedForRetry: nil,
+	for effect, want := range map[store.UnknownEffect]error{
+		store.UnknownEffectOpen: nil, store.UnknownEffectResolved: nil,
 		"none": store.ErrCorrupt, "false": store.ErrCorrupt, "Resolved": store.ErrCorrupt,
 	} {
-		rec := store.Record{State: store.StateRetryable, Revision: "r", Fingerprint: "f", Doubt: doubt}
-		if err := rec.Validate(); !errors.Is(err, want) || err != nil && !strings.Contains(err.Error(), "doubt") {
-			t.Errorf("%q: got the error %v, want %v", doubt, err, want)
+		rec := store.Record{State: store.StateRetryable, Revision: "r", Fingerprint: "f", UnknownEffect: effect}
+		err := rec.Validate()
+		if !errors.Is(err, want) || err != nil && !strings.Contains(err.Error(), "unknown_effect") {
+			t.Errorf("%q: got the error %v, want %v", effect, err, want)
 		}
-		if !rec.MayHaveUnrecordedEffect() || !rec.InDoubt() {
-			t.Errorf("%q: got MayHaveUnrecordedEffect %t and InDoubt %t, want both",
-				doubt, rec.MayHaveUnrecordedEffect(), rec.InDoubt())
+		if !rec.MayHaveUnrecordedEffect() || !rec.HasUnknownOutcome() {
+			t.Errorf("%q: got MayHaveUnrecordedEffect %t and HasUnknownOutcome %t, want both",
+				effect, rec.MayHaveUnrecordedEffect(), rec.HasUnknownOutcome())
 		}
 	}
 }

@@ -25,8 +25,8 @@ import (
 type exportLine struct {
 	recordJSON
 
-	InDoubt bool            `json:"may_have_effect,omitempty"`
-	Result  *exportedResult `json:"result,omitempty"` // hides recordJSON.Result, whose body is in base64
+	MayHaveEffect bool            `json:"may_have_effect,omitempty"`
+	Result        *exportedResult `json:"result,omitempty"` // hides recordJSON.Result, whose body is in base64
 }
 
 // An exportedResult has its body in at most one of JSON, Text, Base64 and Stored, and only with --result.
@@ -53,7 +53,7 @@ type undecodedResultBody struct {
 }
 
 func (e *exportCmd) buildLine(ctx context.Context, rec store.Record) exportLine {
-	line := exportLine{recordJSON: e.newRecordJSON(rec), InDoubt: triage.UnsafeToRepeat(rec)}
+	line := exportLine{recordJSON: e.newRecordJSON(rec), MayHaveEffect: triage.UnsafeToRepeat(rec)}
 	if res := rec.Result; res != nil {
 		line.Result = &exportedResult{Status: res.Status, ContentType: res.ContentType, OmittedReason: res.Omitted}
 	} else if rec.Imported {
@@ -185,7 +185,7 @@ func (e *exportCmd) buildCSVRow(line exportLine, step stepJSON) *csvRow {
 	row.add("key", line.Key)
 	row.add("state", string(line.State))
 	row.add("partial", strconv.FormatBool(line.Partial))
-	row.add("may_have_effect", strconv.FormatBool(line.InDoubt))
+	row.add("may_have_effect", strconv.FormatBool(line.MayHaveEffect))
 	row.add("created_utc", spreadsheetTime(line.CreatedAt))
 	row.add("ended_utc", spreadsheetTime(line.EndedAt))
 	for _, name := range e.labels {

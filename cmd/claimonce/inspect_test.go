@@ -151,7 +151,7 @@ func recordNamed(name string, key dedupe.Key) store.Record {
 		rec.Retry.Attempt, rec.Retry.FirstAttemptAt, rec.Lease.HeartbeatAt = 1, now, now
 	case "attempts exhausted":
 		rec.Attention.Reasons = store.AttentionExhausted
-		rec.State, rec.Doubt = store.StateRetryable, store.DoubtOpen
+		rec.State, rec.UnknownEffect = store.StateRetryable, store.UnknownEffectOpen
 	case "unavailable for hours":
 		rec.Attention.Reasons = store.AttentionUnavailable
 		rec.Retry = store.Retry{FirstAttemptAt: now, UnavailableSince: now.Add(-5 * time.Hour)}
@@ -163,7 +163,7 @@ func recordNamed(name string, key dedupe.Key) store.Record {
 	case "too early to search":
 		rec.Recovery.MaxLatency = time.Hour
 	case "may still pay":
-		rec.Doubt = store.DoubtOpen
+		rec.UnknownEffect = store.UnknownEffectOpen
 	case "reconciling":
 		rec.Reconcile.Until = now.Add(time.Minute)
 	case "messages not sent":

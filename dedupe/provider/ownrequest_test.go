@@ -50,7 +50,7 @@ func (b *bank) send(req *http.Request) error {
 
 func wantRedirected(t *testing.T, r engine.RunResult) {
 	t.Helper()
-	if r.State == paid || !r.Record.InDoubt() || r.Record.Reason != httpretryguard.ErrRedirected.Error() {
+	if r.State == paid || !r.Record.HasUnknownOutcome() || r.Record.Reason != httpretryguard.ErrRedirected.Error() {
 		t.Errorf("got %v (%s), want a step in doubt and the whole advice on redirects", r.State, r.Record.Reason)
 	}
 }

@@ -38,7 +38,7 @@ func (p *process) invokeFor(d time.Duration) {
 
 func withUnlistedMessage(rec *store.Record) {
 	withUnsentMessage(rec)
-	rec.Outbox.Listed = false
+	rec.Outbox.Indexed = false
 	rec.Attention.At = time.Time{}
 }
 

@@ -128,9 +128,9 @@ func progressWords(r store.Record, now time.Time) []wording {
 		{"Reconcile.Attempts", either(lookups > 0, fmt.Sprint("lookups ", lookups), "lookups no more")},
 		{"Outbox.Count", either(r.Outbox.Count > 0, strconv.Itoa(r.Outbox.Count), "none") + " to send"},
 		{"Outbox.SentAt", at("sent", r.Outbox.SentAt)},
-		{"Outbox.Listed", either(r.Outbox.Listed, "awaits a relay", "awaits no relay")},
+		{"Outbox.Indexed", either(r.Outbox.Indexed, "awaits a relay", "awaits no relay")},
 		{"Window", "window " + short(r.Window)},
-		{"Doubt", doubtOf(r)},
+		{"UnknownEffect", doubtOf(r)},
 		{"Attention.Reasons", "attention " + attentionReasons(r.Attention.Reasons)},
 		{"Attention.At", at("listed", r.Attention.At)},
 		{"Retry.FirstAttemptAt", ofAttempt("first attempt", r.Retry.FirstAttemptAt)},
@@ -154,9 +154,10 @@ func either(condition bool, yes, no string) string {
 }
 
 func doubtOf(r store.Record) string {
-	return map[store.Doubt]string{
-		store.DoubtNone: "not doubtful", store.DoubtOpen: "doubtful", store.DoubtResolvedForRetry: "doubt resolved",
-	}[r.Doubt]
+	return map[store.UnknownEffect]string{
+		store.UnknownEffectNone: "not doubtful", store.UnknownEffectOpen: "doubtful",
+		store.UnknownEffectResolved: "doubt resolved",
+	}[r.UnknownEffect]
 }
 
 func changedFence(before, after store.Record, now time.Time) string {

@@ -170,13 +170,13 @@ func retriedImport() store.Record {
 // expire gives the last moment at which the record counts as expired, margin included.
 func expire(r store.Record) store.Record { r.ExpiresAt = ago(maxClockSkew); return r }
 
-func doubtful(r *store.Record) { r.Doubt = store.DoubtOpen }
+func doubtful(r *store.Record) { r.UnknownEffect = store.UnknownEffectOpen }
 
 func repeatableJob(r *store.Record) { r.Recovery.RepeatableJob = true }
 
 func transactional(r *store.Record) { r.Recovery.Transactional = true }
 
-func resolvedDoubt(r *store.Record) { r.Doubt = store.DoubtResolvedForRetry }
+func resolvedDoubt(r *store.Record) { r.UnknownEffect = store.UnknownEffectResolved }
 
 func exhausted(r *store.Record) {
 	r.Attention.Reasons, r.Attention.At = store.AttentionExhausted, ago(time.Hour)

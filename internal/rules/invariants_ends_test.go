@@ -54,7 +54,7 @@ func checkTerminated(rec store.Record, ev rules.Event, next store.Record, must f
 		release, _ := ev.(rules.ReleaseClaim)
 		jobEnds := rec.Recovery.RepeatableJob && (failure.GivesUp || release.GivesUp)
 		must(operatorOf(ev) != "" || jobEnds && keepsDoubt, "neither an operator nor a Job in doubt terminates it")
-		unverified := rec.State == store.StateRetryable && rec.MayHaveUnrecordedEffect() && !rec.InDoubt()
+		unverified := rec.State == store.StateRetryable && rec.MayHaveUnrecordedEffect() && !rec.HasUnknownOutcome()
 		must(!unverified || keepsDoubt, "an unknown outcome ends although nobody has to ask the provider")
 	}
 	if rec.State == store.StateTerminated && next.State != store.StateCompleted {
@@ -89,16 +89,16 @@ func checkFailed(rec store.Record, ev rules.Event, next store.Record, must func(
 	must(resolution.Voided || !resolves && !rec.MayHaveUnrecordedEffect(), "it fails in doubt, without a void")
 }
 
-// checkFacts checks that ReasonCode, Doubt, Imported and the other named facts fit the state.
+// checkFacts checks that ReasonCode, UnknownEffect, Imported and the other named facts fit the state.
 func checkFacts(rec store.Record, ev rules.Event, next store.Record, must func(bool, string)) {
 	runsAfterCrash := next.ReasonCode == store.ReasonCrashed && next.State == store.StateInProgress
 	must(next.ReasonCode == "" || stateOfCode[next.ReasonCode] == next.State || runsAfterCrash,
 		"the reason code does not fit the state")
 
 	_, resolves := ev.(rules.Resolve)
-	resolved := resolves || isAction(ev, rules.ActionAllowRetry) || rec.Doubt == store.DoubtResolvedForRetry
-	must(next.Doubt != store.DoubtResolvedForRetry || resolved, "an unknown outcome is resolved by nobody")
-	must(next.Doubt != store.DoubtResolvedForRetry || next.State == store.StateRetryable,
+	resolved := resolves || isAction(ev, rules.ActionAllowRetry) || rec.UnknownEffect == store.UnknownEffectResolved
+	must(next.UnknownEffect != store.UnknownEffectResolved || resolved, "an unknown outcome is resolved by nobody")
+	must(next.UnknownEffect != store.UnknownEffectResolved || next.State == store.StateRetryable,
 		"a resolved doubt is not retryable")
 
 	wasJob := rec.Recovery.RepeatableJob || rec.State == store.StateAbsent

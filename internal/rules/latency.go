@@ -42,7 +42,7 @@ func AlertAt(since, searchableAt time.Time) time.Time {
 }
 
 // IsTerminatedEarly reports whether an operator has terminated the record before [Rules.SearchableAt], and nobody has
-// supplied the outcome of its last request since. No other terminal record has Doubt.
+// supplied the outcome of its last request since. No other terminal record has UnknownEffect.
 func IsTerminatedEarly(rec *store.Record) bool {
 	return rec.State == store.StateTerminated && rec.MayHaveUnrecordedEffect()
 }
@@ -64,9 +64,9 @@ func (m *stateMachine) overtakesSearch(e Resolve) bool {
 func (m *stateMachine) terminateEarly(e Resolve) Decision {
 	next := m.toTerminated(cloneRecord(m.rec), e.Reason)
 	next.EndedBy = e.Operator
-	next.Doubt = store.DoubtOpen
+	next.UnknownEffect = store.UnknownEffectOpen
 	if i := interruptedStepIndex(m.rec); i >= 0 {
-		next.Steps[i].State = store.StepInDoubt
+		next.Steps[i].State = store.StepUnknown
 	}
 	next.Attention = store.Attention{Reasons: store.AttentionUnknown, At: m.now}
 	next.ExpiresAt = time.Time{}
@@ -91,7 +91,7 @@ func (m *stateMachine) confirmTermination(e Resolve) Decision {
 // clearDoubtOfTerminated turns an early termination into an ordinary one.
 func (m *stateMachine) clearDoubtOfTerminated(next *store.Record) *store.Record {
 	resetInterruptedStep(next)
-	next.Doubt = store.DoubtNone
+	next.UnknownEffect = store.UnknownEffectNone
 	next.Attention = store.Attention{}
 	next.ExpiresAt = m.recordExpiresAt(next)
 	return next

@@ -70,7 +70,8 @@ func TestEarlyTerminationNeedsAttentionUntilTheOutcomeIsKnown(t *testing.T) {
 	t.Parallel()
 	early, terminate := in(3*lease), operatorSays(store.StateTerminated)
 	stopped := written(t, callUnderLookup(t), terminate, early)
-	if !stopped.Terminal() || !stopped.InDoubt() || !stopped.MayNeedAttention() || !stopped.ExpiresAt.IsZero() {
+	if !stopped.Terminal() || !stopped.HasUnknownOutcome() ||
+		!stopped.MayNeedAttention() || !stopped.ExpiresAt.IsZero() {
 		t.Fatalf("got %+v, want it ended, in doubt, listed and kept", stopped)
 	}
 	if d := (startState{}).rules().Apply(stopped, terminate, early); d.Write {
@@ -90,7 +91,8 @@ func TestEarlyTerminationNeedsAttentionUntilTheOutcomeIsKnown(t *testing.T) {
 		"its worker reports it": {rules.MarkUnknown{Owner: "own", StepOutcomes: paid}, early, rules.StatePartial},
 	} {
 		next := written(t, stopped, c.event, c.at)
-		if rules.StateOf(next, c.at) != c.want || next.InDoubt() || next.MayNeedAttention() || next.ExpiresAt.IsZero() {
+		if rules.StateOf(next, c.at) != c.want || next.HasUnknownOutcome() ||
+			next.MayNeedAttention() || next.ExpiresAt.IsZero() {
 			t.Errorf("%s: got %+v, want it %s, off the list and expiring", name, next, c.want)
 		}
 	}

@@ -91,14 +91,14 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	if m.rec.State == store.StateUnknown || m.rec.State == store.StateInProgress {
 		next.Attention.Reasons |= store.AttentionUnknown
 	}
-	// Unless the side effects are known, Doubt must be set. It keeps a later decline from ending the record as failed,
-	// which would promise that nothing happened. DoubtResolvedForRetry still counts as Doubt: the operator has found no
-	// side effect, but a request may be in flight.
+	// Unless the side effects are known, UnknownEffect must be set. It keeps a later decline from ending the record as
+	// failed, which would promise that nothing happened. UnknownEffectResolved still counts as UnknownEffect: the
+	// operator has found no side effect, but a request may be in flight.
 	if effectsAreKnown(m.rec) {
 		rotateDownstreamKeys(next)
 	} else {
 		// The keys stay, because the provider's memory prevents a second side effect.
-		next.Doubt = store.DoubtResolvedForRetry
+		next.UnknownEffect = store.UnknownEffectResolved
 	}
 	next.Lease.Owner = e.NewOwner
 	next.Retry = store.Retry{Restarts: next.Retry.Restarts + 1}
@@ -114,7 +114,7 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 
 // effectsAreKnown reports whether the record rules out any side effect beyond its completed steps.
 func effectsAreKnown(rec *store.Record) bool {
-	// Ending a record clears Doubt, unless it is terminated early. For a job that was terminated although an
+	// Ending a record clears UnknownEffect, unless it is terminated early. For a job that was terminated although an
 	// attempt may have taken effect, the reason code keeps that fact, and EndedInDoubt reads it.
 	if rec.Terminal() {
 		return !EndedInDoubt(rec) && !IsTerminatedEarly(rec)
@@ -138,7 +138,7 @@ func rotateDownstreamKeys(next *store.Record) {
 // markOutboxDrained records that no outbox message waits any more, so that the record can expire.
 func (m *stateMachine) markOutboxDrained(next *store.Record) *store.Record {
 	next.Outbox.SentAt = m.now
-	next.Outbox.Listed = false // It leaves the store's index of unsent messages.
+	next.Outbox.Indexed = false // It leaves the store's index of unsent messages.
 	next.Attention.At = time.Time{}
 	trimTerminalRecord(next)
 	// A record has no expiry while its messages are unsent.

@@ -45,17 +45,9 @@ func StateOf(rec *store.Record, now time.Time) State {
 // StateAsWritten is the state that the record had when it was written. Its lease, if any, was then live.
 func StateAsWritten(rec *store.Record) State { return StateOf(rec, rec.Lease.LockedUntil) }
 
-// StepStateName is a step's state as users see it.
-func StepStateName(s store.StepState) string {
-	if s == store.StepInDoubt {
-		return string(StateUnknown)
-	}
-	return s.String()
-}
-
 func stateOfClaimed(rec *store.Record, now time.Time) State {
 	switch {
-	case rec.InDoubt(): // This is about an earlier attempt. The step that the owner has started does not count.
+	case rec.HasUnknownOutcome(): // This is about an earlier attempt, and not the step that the owner has started.
 		return StateUnknown
 	case !now.After(rec.Lease.LockedUntil):
 		return StateInProgress
@@ -67,12 +59,12 @@ func stateOfClaimed(rec *store.Record, now time.Time) State {
 
 // isInDoubtAfterCrash says what claimExpiredLease would find. It changes only its copy of the record.
 func isInDoubtAfterCrash(rec store.Record) bool {
-	return !rerunAllowed(&rec) || markInDoubtAfterCrash(&rec).InDoubt()
+	return !rerunAllowed(&rec) || markInDoubtAfterCrash(&rec).HasUnknownOutcome()
 }
 
 func stateOfRetryable(rec *store.Record) State {
 	switch {
-	case rec.InDoubt() && rec.Doubt != store.DoubtResolvedForRetry:
+	case rec.HasUnknownOutcome() && rec.UnknownEffect != store.UnknownEffectResolved:
 		return StateUnknown
 	case isExhausted(rec):
 		return StateExhausted

@@ -75,7 +75,7 @@ func formatStepDecision(before store.Record, d rules.Decision) string {
 	next.Retry.Attempt = d.Next.Retry.Attempt
 	next.Downstream.KeyEpoch = d.Next.Downstream.KeyEpoch
 	next.Downstream.VoidGeneration = d.Next.Downstream.VoidGeneration
-	next.Doubt = d.Next.Doubt
+	next.UnknownEffect = d.Next.UnknownEffect
 	next.ReasonCode = d.Next.ReasonCode
 	next.Attention.Reasons = d.Next.Attention.Reasons
 	expires := d.Write && next.State == store.StateRetryable && !d.Next.ExpiresAt.IsZero()
@@ -146,9 +146,9 @@ func steps(texts ...string) (all []store.Step) {
 // having returns the record with these steps. A step in doubt makes it doubtful.
 func having(rec store.Record, texts ...string) store.Record {
 	rec.Steps = steps(texts...)
-	rec.Doubt = store.DoubtNone
-	if slices.ContainsFunc(rec.Steps, func(m store.Step) bool { return m.State == store.StepInDoubt }) {
-		rec.Doubt = store.DoubtOpen
+	rec.UnknownEffect = store.UnknownEffectNone
+	if slices.ContainsFunc(rec.Steps, func(m store.Step) bool { return m.State == store.StepUnknown }) {
+		rec.UnknownEffect = store.UnknownEffectOpen
 	}
 	if rec.Partial() {
 		rec.ExpiresAt = time.Time{}

@@ -24,7 +24,7 @@ func claimBy(kind store.HandlerKind) rules.Claim {
 }
 
 func keyCases() []stepCase {
-	inDoubt := with(having(retryable(), "pay in_doubt"), keyed)
+	inDoubt := with(having(retryable(), "pay unknown"), keyed)
 	keyless, withKey := claimBy(store.HandlerSteps), claimBy(store.HandlerSteps)
 	withKey.StepReliesOnKey = true
 	crashed := with(leaseExpired(store.Rerun), keyed, ofKind(store.HandlerCall))
@@ -41,14 +41,14 @@ func keyCases() []stepCase {
 		},
 		{
 			"Also after a crash", crashed, keyless,
-			"unknown → unknown: steps refund in_doubt, code key_not_relied_on, doubtful, " +
+			"unknown → unknown: steps refund unknown, code key_not_relied_on, doubtful, " +
 				"attention unknown [lease_expired]",
 		},
 		{"A handler of steps records its first one", steps, pay, "applied → in_progress: steps pay"},
 		{"A Call need not", with(steps, ofKind(store.HandlerCall)), pay, "applied"},
 		{
 			"The doubt of a Call has its step's name", crashed, withKey,
-			"claimed → in_progress: attempt 2, steps refund in_doubt, code crashed, doubtful [lease_expired]",
+			"claimed → in_progress: attempt 2, steps refund unknown, code crashed, doubtful [lease_expired]",
 		},
 		{"No lookup function is called for it, and its key is not voided", waiting, voids, noLookup},
 		{
@@ -87,7 +87,7 @@ func handlerCases() []stepCase {
 		},
 		{"A later claim does not", retryable(), claimBy(store.HandlerCall), "claimed → in_progress: attempt 2"},
 		{"A Job never runs over a completed step, and the attempt counts", having(retryable(), held), job, passedOn},
-		{"Nor over a step in doubt", having(retryable(), "pay in_doubt"), job, passedOn},
+		{"Nor over a step in doubt", having(retryable(), "pay unknown"), job, passedOn},
 		{
 			"It may follow a declined step", having(retryable(), "pay declined no"), job,
 			"claimed → in_progress: attempt 2",
@@ -172,7 +172,7 @@ func ageCases() []stepCase {
 		{"A record that came too late may have replaced an expired one", with(retryable(), later), old, notAllowed},
 		{"Its started work still goes on", with(having(retryable(), held), later), old, goesOn},
 		{"So does a retry that an operator has allowed", with(retryable(), later, allowed), old, goesOn},
-		{"So does its doubt", with(having(retryable(), "pay in_doubt"), later), old, goesOn},
+		{"So does its doubt", with(having(retryable(), "pay unknown"), later), old, goesOn},
 		{"The retry of an imported key takes only a young request", with(retriedImport(), later), old, notAllowed},
 	}
 }
@@ -188,19 +188,19 @@ func TestEachStepSaysWhetherItsKeyProtectsIt(t *testing.T) {
 	if got := limits.Apply(first, pay, noon).Next.Downstream.KeyExpiresAt; !got.IsZero() {
 		t.Errorf("a step with a lookup function after it: got the expiry %v, want none", got)
 	}
-	again := with(marked("hold in_doubt"), keyed)
+	again := with(marked("hold unknown"), keyed)
 	got := limits.Apply(&again, rules.StartStep{Owner: "own", Step: "hold", KeyTTL: 24 * time.Hour}, noon).Next
 	if !got.Downstream.KeyExpiresAt.Equal(again.Downstream.KeyExpiresAt) {
 		t.Errorf("a repeat: got the expiry %v, want that of the first request", got.Downstream.KeyExpiresAt)
 	}
 }
 
-// Doubt would pass to the handler's first step. If that step has a lookup function, the record would still say that its
-// key protects it, and a later version would send it again.
+// UnknownEffect would pass to the handler's first step. If that step has a lookup function, the record would still say
+// that its key protects it, and a later version would send it again.
 func TestOneKeyedStepDoesNotCoverAnUnknownOutcomeWithoutAStepRecord(t *testing.T) {
 	t.Parallel()
 	rec := with(retryable(), keyed, ofKind(store.HandlerCall))
-	rec.Doubt = store.DoubtOpen
+	rec.UnknownEffect = store.UnknownEffectOpen
 	withKey := claimBy(store.HandlerSteps)
 	withKey.StepReliesOnKey = true
 	if d := (startState{}).rules().Apply(&rec, withKey, noon); !rules.ProviderMayNotDedupe(d.Next) {

@@ -27,7 +27,7 @@ func giveUpCases() []stepCase {
 		},
 		{"Or after any error outside its steps", marked(), plain, "applied → failed: code given_up"},
 		{"Not while its step is open", marked("pay started"), rejected, "applied → unknown: attention unknown"},
-		{"Not after an attempt in doubt", marked("pay in_doubt"), rejected, "applied → retryable"},
+		{"Not after an attempt in doubt", marked("pay unknown"), rejected, "applied → retryable"},
 		{"Not when it is partially completed", marked(held), rejected, "applied → retryable"},
 		{
 			"Its last attempt then leaves it to an operator", with(marked(held), attempt(maxAttempts)), rejected,

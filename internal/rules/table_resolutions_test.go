@@ -16,7 +16,7 @@ func resolveCases() []stepCase {
 	notFound, no := rules.Resolve{Token: "rec", To: store.StateRetryable}, operatorResolve(store.StateRetryable)
 	voided := func(to store.State) rules.Resolve { return rules.Resolve{Token: "rec", To: to, Voided: true} }
 	paying := asked(held, "pay started")
-	rejected := with(having(unknown(store.RerunUnlessStarted), "pay in_doubt no"), func(r *store.Record) {
+	rejected := with(having(unknown(store.RerunUnlessStarted), "pay unknown no"), func(r *store.Record) {
 		r.Attention.Reasons |= store.AttentionDeclined
 	})
 	const paid = "applied → retryable: attempt 0, steps hold completed (h1) + pay completed (p1)"
@@ -29,7 +29,7 @@ func resolveCases() []stepCase {
 		{"So does an operator's", paying, happened(no, "p1"), paid},
 		{
 			"An operator may also complete a step of a retryable record, which stays listed",
-			having(retryable(), held, "pay in_doubt"), happened(no, "p1"), paid + ", not doubtful, attention unknown",
+			having(retryable(), held, "pay unknown"), happened(no, "p1"), paid + ", not doubtful, attention unknown",
 		},
 		{"\"Happened\" needs an interrupted step", asked(held), happened(no, "p1"), noStep},
 		{"It cannot complete the operation", paying, happened(operatorResolve(store.StateCompleted), "p1"), noStep},
@@ -39,7 +39,7 @@ func resolveCases() []stepCase {
 		},
 		{
 			"After a lookup, a step that was not found stays in doubt", paying, notFound,
-			"applied → retryable: steps hold completed (h1) + pay in_doubt, doubt resolved",
+			"applied → retryable: steps hold completed (h1) + pay unknown, doubt resolved",
 		},
 		{
 			"After a void, it was not started",
@@ -64,7 +64,7 @@ func resolveCases() []stepCase {
 			"applied → retryable: attempt 0, steps pay declined (no), not doubtful, attention unknown",
 		},
 		{
-			"The same holds for a retryable record", having(retryable(), "pay in_doubt no"), no,
+			"The same holds for a retryable record", having(retryable(), "pay unknown no"), no,
 			"applied → retryable: attempt 0, steps pay declined (no), not doubtful, attention unknown",
 		},
 		{
@@ -78,7 +78,7 @@ func resolveCases() []stepCase {
 			"applied → unknown: attention unknown [lease_expired]",
 		},
 		{
-			"A reconciler's resolution never makes a decline", asked("pay in_doubt no"), notFound,
+			"A reconciler's resolution never makes a decline", asked("pay unknown no"), notFound,
 			"applied → retryable: doubt resolved",
 		},
 	}
@@ -93,7 +93,7 @@ func overrideCases() []stepCase {
 		},
 		{
 			"It keeps the key of an interrupted step", asked(held, "pay started"), allowRetry,
-			"applied → retryable: attempt 0, steps hold completed (h1) + pay in_doubt, doubt resolved",
+			"applied → retryable: attempt 0, steps hold completed (h1) + pay unknown, doubt resolved",
 		},
 		{
 			"It lets a declined last step run again", having(retryable(), held, "pay declined no"), allowRetry,
@@ -105,7 +105,7 @@ func overrideCases() []stepCase {
 		},
 		{
 			"It keeps a decline whose compensation is in doubt",
-			having(retryable(), "pay declined no", "undo in_doubt"),
+			having(retryable(), "pay declined no", "undo unknown"),
 			allowRetry, "applied → retryable: attempt 0, doubt resolved",
 		},
 	}

@@ -49,7 +49,7 @@ func unknownCells() []row {
 				},
 				{
 					"operator retryable",
-					"applied → retryable: attempt 0, restarts 1, steps charge in_doubt, reason looked, " +
+					"applied → retryable: attempt 0, restarts 1, steps charge unknown, reason looked, " +
 						"doubt resolved, listed now, first attempt never",
 				},
 				{
@@ -59,7 +59,7 @@ func unknownCells() []row {
 				},
 				{
 					"override allow-retry",
-					"applied → retryable: owner ops, attempt 0, restarts 1, steps charge in_doubt, reason looked, " +
+					"applied → retryable: owner ops, attempt 0, restarts 1, steps charge unknown, reason looked, " +
 						"doubt resolved, listed now, first attempt never",
 				},
 			},
@@ -100,7 +100,7 @@ func unknownCells() []row {
 				},
 				{
 					"fail declined",
-					"applied → unknown: steps charge in_doubt (no), reason rejected (" +
+					"applied → unknown: steps charge unknown (no), reason rejected (" +
 						"but an earlier attempt may have taken effect), heartbeat now, " +
 						"attention unknown and declined, " +
 						"listed now",
@@ -115,11 +115,11 @@ func unknownCells() []row {
 					"applied → terminated: steps charge not_started, reason looked, not doubtful, attention no more, " +
 						"listed never, expires +168h0m5s",
 				},
-				{"release not started", "applied → retryable: steps charge in_doubt, reason busy, " +
+				{"release not started", "applied → retryable: steps charge unknown, reason busy, " +
 					"heartbeat now, listed now"},
 				{
 					"release never started; release withdrawn",
-					"applied → retryable: attempt 0, steps charge in_doubt, reason busy, heartbeat now, listed now",
+					"applied → retryable: attempt 0, steps charge unknown, reason busy, heartbeat now, listed now",
 				},
 			},
 		},
@@ -140,13 +140,13 @@ func unknownCells() []row {
 				},
 				{
 					"fail declined",
-					"exhausted → retryable: attempt 0, steps charge in_doubt (no), reason rejected (" +
+					"exhausted → retryable: attempt 0, steps charge unknown (no), reason rejected (" +
 						"but an earlier attempt may have taken effect), heartbeat now, " +
 						"attention exhausted and unknown, " +
 						"listed now",
 				},
 				{"release error; release not committed", "applied → retryable: reason busy, heartbeat now, listed now"},
-				{"release not started", "applied → retryable: steps charge in_doubt, reason busy, " +
+				{"release not started", "applied → retryable: steps charge unknown, reason busy, " +
 					"heartbeat now, listed now"},
 				{
 					"release drain; release drain not committed; release never started; release withdrawn",
@@ -194,7 +194,7 @@ func unknownCells() []row {
 				},
 				{
 					"operator retryable",
-					"applied → retryable: attempt 0, restarts 1, steps reserve completed (h1) + charge in_doubt, " +
+					"applied → retryable: attempt 0, restarts 1, steps reserve completed (h1) + charge unknown, " +
 						"reason looked, doubt resolved, listed now, first attempt never",
 				},
 				{
@@ -205,7 +205,7 @@ func unknownCells() []row {
 				{
 					"override allow-retry",
 					"applied → retryable: owner ops, attempt 0, restarts 1, " +
-						"steps reserve completed (h1) + charge in_doubt, reason looked, doubt resolved, listed now, " +
+						"steps reserve completed (h1) + charge unknown, reason looked, doubt resolved, listed now, " +
 						"first attempt never",
 				},
 				{

@@ -30,7 +30,7 @@ func finalizeStepsOnCompletion(next *store.Record) {
 		if secret {
 			stepRec.ProviderID = ""
 		}
-		if stepRec.State == store.StepStarted || stepRec.State == store.StepInDoubt {
+		if stepRec.State == store.StepStarted || stepRec.State == store.StepUnknown {
 			stepRec.State = store.StepCompleted
 		}
 	}

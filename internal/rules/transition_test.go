@@ -58,10 +58,10 @@ func TestExhaustChangesOnlyARecordThatWaitsForARetry(t *testing.T) {
 	limits := startState{}.rules()
 	exhaust := rules.Exhaust{MessageID: "m"}
 	waiting := retryable()
-	waiting.Doubt, waiting.ReasonCode = store.DoubtOpen, store.ReasonCrashed
+	waiting.UnknownEffect, waiting.ReasonCode = store.UnknownEffectOpen, store.ReasonCrashed
 	next := limits.Apply(&waiting, exhaust, noon).Next
 	if next.Attention.Reasons != store.AttentionExhausted || next.Retry.ExhaustedMessageID != "m" ||
-		next.Doubt != waiting.Doubt || next.ReasonCode != waiting.ReasonCode {
+		next.UnknownEffect != waiting.UnknownEffect || next.ReasonCode != waiting.ReasonCode {
 		t.Errorf("got %+v, want it exhausted by the message m, with all that it knew", next)
 	}
 	ofRoute := retryable()

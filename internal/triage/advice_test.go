@@ -161,7 +161,7 @@ func TestAdviceOnAnOutageNeverInvitesASecondEffect(t *testing.T) {
 			"[terminate redrive allow-retry]",
 		},
 		"in doubt": {
-			func(r *store.Record) { r.Doubt = store.DoubtOpen }, "first stop its workers",
+			func(r *store.Record) { r.UnknownEffect = store.UnknownEffectOpen }, "first stop its workers",
 			"[resolve allow-retry terminate redrive]",
 		},
 		"running": {func(r *store.Record) { r.State = store.StateInProgress }, "Check again", "[]"},
@@ -184,7 +184,7 @@ func TestAdviceOnACallSaysWhichResolutionToGiveAndThenRaisesNoAlarm(t *testing.T
 	for handler, isCall := range map[store.HandlerKind]bool{store.HandlerCall: true, store.HandlerSteps: false} {
 		d, rec := newClient(errDown)
 		rec.Recovery.HandlerKind = handler
-		rec.Steps = []store.Step{{Name: rec.Key.Operation, State: store.StepInDoubt, StartedAt: rec.Lease.ClaimedAt}}
+		rec.Steps = []store.Step{{Name: rec.Key.Operation, State: store.StepUnknown, StartedAt: rec.Lease.ClaimedAt}}
 		if first := d.Advise(rec).Suggestions[0]; first.Action != triage.ActionResolve || (first.Step == "") != isCall {
 			t.Errorf("%v, unknown: got %+v first", handler, first)
 		}

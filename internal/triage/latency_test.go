@@ -67,7 +67,7 @@ func TestLateConfirmationOfAnEarlyTerminationOnlyStops(t *testing.T) {
 			t.Errorf("got %+v, want a confirmation and a warning", plan)
 		}
 		time.Sleep(2 * time.Hour)
-		if after := must(b.DecideAsPlanned(t.Context(), plan, dec)); !after.InDoubt() {
+		if after := must(b.DecideAsPlanned(t.Context(), plan, dec)); !after.HasUnknownOutcome() {
 			t.Errorf("got %+v, want it in doubt", after)
 		}
 	})

@@ -214,7 +214,7 @@ func (c *statementComparer) matchStepToLines(
 	case store.StepCompleted:
 		e.expected = tookEffect
 		e.providerID = step.ProviderID
-	case store.StepStarted, store.StepInDoubt:
+	case store.StepStarted, store.StepUnknown:
 		e.expected = effectUnknown
 	case store.StepNotStarted:
 		e.expected = expectedEffectIfUnrecorded(rec)

@@ -138,9 +138,12 @@ func TestTheTrailAddsTheStepsThatARecordHasDropped(t *testing.T) {
 		w.OpenPage(operation("payout-1")).WantHTML("<strong>reserve<", ">Completed<", "<strong>transfer<",
 			"Tried, no effect")
 		// The trail has missed an attempt.
-		w.EditRecord("payout-1", func(rec *store.Record) { rec.Doubt = store.DoubtOpen })
+		w.EditRecord("payout-1", func(rec *store.Record) { rec.UnknownEffect = store.UnknownEffectOpen })
 		w.OpenPage(operation("payout-1")).WantAbsent("Tried, no effect")
-		w.EditRecord("payout-1", func(rec *store.Record) { rec.Doubt, rec.Retry.Attempt = store.DoubtNone, 0 })
+		w.EditRecord("payout-1", func(rec *store.Record) {
+			rec.UnknownEffect = store.UnknownEffectNone
+			rec.Retry.Attempt = 0
+		})
 		payout.RunOnce(t.Context(), nil)
 		pass(time.Minute)
 		w.OpenPage(operation("payout-1")).WantAbsent("Tried, no effect").

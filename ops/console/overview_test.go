@@ -192,7 +192,7 @@ func TestTableWithoutTheIndexIsNeitherAnErrorNorAnAllClear(t *testing.T) {
 func addUnsent(w *testEnv, id string) {
 	w.EditRecord("order-17", func(r *store.Record) {
 		r.Key.ID, r.State, r.Role, r.Outbox.Count = id, store.StateCompleted, store.RoleProduce, 1
-		r.Outbox.Listed = true
+		r.Outbox.Indexed = true
 		r.Attention.Reasons, r.Attention.At = 0, time.Now()
 	})
 }

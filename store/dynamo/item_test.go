@@ -187,7 +187,7 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 		"time with a fraction": {"co_locked_until", number("1.5"), "co_locked_until"},
 		"owner as number":      {"co_owner", number("1"), "co_owner"},
 		"flag as text":         {"co_imported", text("true"), "co_imported"},
-		"doubt as a flag":      {"co_doubt", &types.AttributeValueMemberBOOL{}, "co_doubt"},
+		"text as a flag":       {"co_unknown_effect", &types.AttributeValueMemberBOOL{}, "co_unknown_effect"},
 		"steps as text":        {"co_steps", text("charge"), "co_steps"},
 		"steps without lists":  {"co_steps", object(dynamo.Item{"name": text("pay")}), "co_steps"},
 		"steps without names":  {"co_steps", object(dynamo.Item{"provider_id": texts("1")}), "co_steps"},
@@ -356,7 +356,7 @@ func FuzzRoundTrip(f *testing.F) {
 		rec := store.Record{
 			Schema: 1, Key: store.Key{Tenant: tenant, Operation: operation, ID: id}, Revision: revision,
 			Reason: reason, Fingerprint: reason, State: store.State(state%6) + 1, Imported: !has,
-			Doubt: store.Doubt(header),
+			UnknownEffect: store.UnknownEffect(header),
 			Steps: []store.Step{
 				{
 					Name: header, StartedAt: time.UnixMilli(millis).UTC(),

@@ -99,7 +99,7 @@ func TestCorruptRecordNeverLooksAbsent(t *testing.T) {
 		`record || '{"attempt":"secret"}'`, `record || '{"steps":[1]}'`, `record || '{"expires_at":{}}'`,
 		`record || '{"steps":[{"state":"secret"}]}'`, `record || '{"labels":["secret"]}'`,
 		`record || '{"reason":"base64:secret!"}'`, `record || '{"result":{"headers":{"secret":1}}}'`,
-		`record || '{"doubt":false}'`, `record || '{"doubt":null}'`,
+		`record || '{"unknown_effect":false}'`, `record || '{"unknown_effect":null}'`,
 	} {
 		b.put(t, store.Record{Key: key, State: store.StateCompleted})
 		pgtest.MustExec(t, b.pool, `UPDATE claimonce_records SET record = `+corruption)

@@ -16,7 +16,7 @@ func fieldRoundTripRules() []storeRule {
 			"fields", "Records round-trip exactly: every field, whether set alone or with the others.",
 			testFieldsRoundTrip,
 		},
-		{"states", "Records round-trip exactly: every state, mode, doubt and attention flag.", testStatesRoundTrip},
+		{"states", "Records round-trip exactly: every state, mode, effect and attention flag.", testStatesRoundTrip},
 		{"numbers", "Records round-trip exactly: every number that a field can hold.", testNumbersRoundTrip},
 		{
 			"times", "Records round-trip exactly: times to the millisecond, in UTC; ExpiresAt in whole seconds.",
@@ -60,10 +60,10 @@ func testStatesRoundTrip(p *ruleTester) {
 		rec.Recovery.Mode = mode
 		p.roundTrip(mode.String(), hs, rec)
 	}
-	for _, doubt := range []store.Doubt{store.DoubtOpen, store.DoubtResolvedForRetry} {
+	for _, effect := range []store.UnknownEffect{store.UnknownEffectOpen, store.UnknownEffectResolved} {
 		rec := successorRecord(claimedRecord(newKey()))
-		rec.Doubt = doubt
-		p.roundTrip("Doubt is "+string(doubt), hs, rec)
+		rec.UnknownEffect = effect
+		p.roundTrip("UnknownEffect is "+string(effect), hs, rec)
 	}
 	for attention := range store.AttentionStepRejected << 1 {
 		rec := claimedRecord(newKey())

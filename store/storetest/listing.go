@@ -115,7 +115,7 @@ func recordsToList() map[store.Key]store.Record {
 				if by == 0 {
 					rec.Outbox.SentAt = fixedTime()
 				}
-				rec.Outbox.Listed = rec.HasUnsentMessages() && attention == 0
+				rec.Outbox.Indexed = rec.HasUnsentMessages() && attention == 0
 				own[rec.Key] = rec
 			}
 		}

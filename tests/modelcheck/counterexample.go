@@ -128,7 +128,7 @@ func (r abstractRecord) String() string {
 	for _, m := range r.toStoreSteps() {
 		add(true, m.Name+" "+m.State.String())
 	}
-	add(r.doubt != store.DoubtNone, "doubt "+string(r.doubt))
+	add(r.doubt != store.UnknownEffectNone, "doubt "+string(r.doubt))
 	add(r.attentionReason != 0, "listed")
 	add(r.generation > 0, fmt.Sprintf("generation %d", r.generation))
 	if r.lockedUntil != unset {

@@ -71,7 +71,7 @@ func resolveMutants() []mutant {
 			with: func(w *modelcheck.Scenario) { w.Pause, w.Errors = modelcheck.AnyPause, 1 },
 			after: func(_ record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.Resolve](ev) {
-					d.Next.Doubt = store.DoubtNone
+					d.Next.UnknownEffect = store.UnknownEffectNone
 				}
 			},
 		},
@@ -174,7 +174,7 @@ func giveUpMutants() []mutant {
 			with: func(w *modelcheck.Scenario) { w.Errors = 1 },
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 				if givesUp(*ev) {
-					rec.Doubt = store.DoubtNone
+					rec.UnknownEffect = store.UnknownEffectNone
 				}
 			},
 		},

@@ -110,7 +110,7 @@ func stepMutants() []mutant {
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys, payout: &faults{Errors: 1, BadRequests: 1},
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 				if slices.ContainsFunc(endsOf(*ev), func(m store.Step) bool { return m.State == store.StepDeclined }) {
-					rec.Doubt = store.DoubtNone
+					rec.UnknownEffect = store.UnknownEffectNone
 				}
 			},
 		},
@@ -119,7 +119,7 @@ func stepMutants() []mutant {
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys, payout: &faults{Errors: 1, BadRequests: 1},
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 				if slices.ContainsFunc(endsOf(*ev), func(m store.Step) bool { return m.Epoch > 0 }) {
-					rec.Doubt = store.DoubtNone
+					rec.UnknownEffect = store.UnknownEffectNone
 				}
 			},
 		},
@@ -128,7 +128,7 @@ func stepMutants() []mutant {
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys, payout: &faults{BadRequests: 1},
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 				if is[rules.StartStep](*ev) {
-					rec.Steps = without(rec.Steps, store.StepInDoubt)
+					rec.Steps = without(rec.Steps, store.StepUnknown)
 				}
 			},
 		},

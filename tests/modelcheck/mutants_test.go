@@ -193,7 +193,7 @@ func claimMutants() []mutant {
 			with: func(w *modelcheck.Scenario) { w.Errors = 1 },
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.Claim](ev) {
-					d.Next.Doubt = rec.Doubt
+					d.Next.UnknownEffect = rec.UnknownEffect
 				}
 			},
 		},
@@ -255,7 +255,7 @@ func ownerMutants() []mutant {
 			with: func(w *modelcheck.Scenario) { w.Errors = 1 },
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 				if is[rules.FailPermanently](*ev) {
-					rec.Doubt = store.DoubtNone
+					rec.UnknownEffect = store.UnknownEffectNone
 				}
 			},
 		},

@@ -119,7 +119,7 @@ func (m *model) operatorMoves(s *worldState) {
 		m.exploreOperatorActions(s, operatorRetryable, operatorTerminated, operatorFailed, overrideAllowRetry)
 		return
 	}
-	if x.state == store.StateFailed || x.state == store.StateRetryable && x.doubt == store.DoubtNone &&
+	if x.state == store.StateFailed || x.state == store.StateRetryable && x.doubt == store.UnknownEffectNone &&
 		!x.isPartlyCompleted() {
 		// The record says that nothing took effect, so the operator stops the operation without asking the provider.
 		m.exploreOperatorActions(s, operatorTerminated)

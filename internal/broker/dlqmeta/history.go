@@ -21,8 +21,8 @@ type OperationHistory struct {
 	StoredState store.State
 	// FirstAttemptAt is when this series of attempts began. It is zero if unknown.
 	FirstAttemptAt time.Time
-	// StepInDoubt names the step that may have taken effect.
-	StepInDoubt string
+	// UnknownStep names the step that may have taken effect.
+	UnknownStep string
 	// CompletedSteps lists the steps that have taken effect, in order and separated by commas.
 	// It is for operators: a name with a comma or a quotation mark is quoted, and a long list ends early, with the
 	// number of all completed steps.
@@ -42,9 +42,9 @@ func HistoryOf(rec store.Record) OperationHistory {
 	if rec.State != store.StateAbsent {
 		h.State = rules.StateOf(&rec, time.Now())
 	}
-	h.MayHaveEffect = rec.State == store.StateInProgress || rec.InDoubt()
+	h.MayHaveEffect = rec.State == store.StateInProgress || rec.HasUnknownOutcome()
 	if step, ok := rec.InterruptedStep(); ok {
-		h.StepInDoubt = step.Name
+		h.UnknownStep = step.Name
 	}
 	if rec.State != store.StateCompleted { // A completed record keeps its steps too, but needs no warning about them.
 		h.CompletedSteps = formatCompletedSteps(rec.Steps)
@@ -82,11 +82,11 @@ func (h OperationHistory) String() string {
 	out := struct {
 		State          string `json:"state,omitempty"`
 		First          string `json:"first_attempt_at,omitempty"`
-		InDoubt        string `json:"unknown_step,omitempty"`
+		UnknownStep    string `json:"unknown_step,omitempty"`
 		CompletedSteps string `json:"finished,omitempty"`
 		RedriveAdvice  string `json:"redrive,omitempty"`
 		Skipped        bool   `json:"skipped,omitempty"`
-	}{Skipped: h.Skipped, InDoubt: h.StepInDoubt, CompletedSteps: h.CompletedSteps, RedriveAdvice: h.RedriveAdvice}
+	}{Skipped: h.Skipped, UnknownStep: h.UnknownStep, CompletedSteps: h.CompletedSteps, RedriveAdvice: h.RedriveAdvice}
 	out.State = string(h.State)
 	if !h.FirstAttemptAt.IsZero() {
 		out.First = FormatTime(h.FirstAttemptAt)

@@ -45,17 +45,17 @@ type DeadLetter struct {
 func parseHistory(text string) dlqmeta.OperationHistory {
 	var h struct {
 		dlqmeta.OperationHistory
-		State  string
-		Doubt  string    `json:"unknown_step"`
-		Steps  string    `json:"finished"`
-		Advice string    `json:"redrive"`
-		First  time.Time `json:"first_attempt_at"`
+		State         string
+		UnknownEffect string    `json:"unknown_step"`
+		Steps         string    `json:"finished"`
+		Advice        string    `json:"redrive"`
+		First         time.Time `json:"first_attempt_at"`
 	}
 	if err := json.Unmarshal([]byte(text), &h); err != nil {
 		panic(err)
 	}
 	h.FirstAttemptAt = h.First
-	h.StepInDoubt = h.Doubt
+	h.UnknownStep = h.UnknownEffect
 	h.CompletedSteps = h.Steps
 	h.RedriveAdvice = h.Advice
 	h.OperationHistory.State = rules.State(h.State)

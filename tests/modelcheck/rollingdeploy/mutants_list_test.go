@@ -111,7 +111,7 @@ func keyMutants() []mutant {
 			}, Attempts: 4},
 			step: func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
 				e, ok := ev.(rules.Claim)
-				if ok && e.StepReliesOnKey && rec.InDoubt() && !rec.Downstream.KeyExpiresAt.IsZero() {
+				if ok && e.StepReliesOnKey && rec.HasUnknownOutcome() && !rec.Downstream.KeyExpiresAt.IsZero() {
 					r.DownstreamKeyTTL = 12 * time.Hour // as if it relied on every key
 				}
 				return r.Apply(&rec, ev, now)
@@ -268,12 +268,14 @@ func errorMutants() []mutant {
 			name: "an error in an open step leaves no doubt", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(sameKey, lookup),
 			step: after[rules.ReleaseClaim](func(rec, next *store.Record, _ time.Time) {
-				next.Doubt = rec.Doubt
+				next.UnknownEffect = rec.UnknownEffect
 			}),
 		},
 		{
 			name: "Permanent fails a step in doubt", breaks: rollingdeploy.FailedMeansNothing, scenario: among(sameKey),
-			step: before(func(rec *store.Record, _ *rules.FailPermanently) { rec.Doubt = store.DoubtNone }),
+			step: before(func(rec *store.Record, _ *rules.FailPermanently) {
+				rec.UnknownEffect = store.UnknownEffectNone
+			}),
 		},
 	}
 }
@@ -373,7 +375,7 @@ func startedStepMutants() []mutant {
 		{
 			name: "a step in doubt does not count as started", breaks: rollingdeploy.NoStepBypassed,
 			scenario: among(steps, job),
-			step:     hides(store.StepInDoubt),
+			step:     hides(store.StepUnknown),
 		},
 	}
 }
@@ -384,7 +386,8 @@ func expiryMutants() []mutant {
 	w.Exhausts = true
 	expires := func(listed, partial, inDoubt bool) rollingdeploy.ApplyFunc {
 		return after[rules.ReleaseClaim](func(_, next *store.Record, now time.Time) {
-			if (next.Attention.Reasons != 0) == listed && next.Partial() == partial && next.InDoubt() == inDoubt {
+			if (next.Attention.Reasons != 0) == listed && next.Partial() == partial &&
+				next.HasUnknownOutcome() == inDoubt {
 				next.ExpiresAt = now.Add(rules.DefaultWindow)
 			}
 		})

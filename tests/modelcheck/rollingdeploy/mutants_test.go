@@ -117,7 +117,7 @@ func giveUpMutants() []mutant {
 			name: "a Job gives up after an attempt in doubt", breaks: rollingdeploy.NoticeIsTrue, scenario: job,
 			step: before(func(rec *store.Record, e *rules.ReleaseClaim) {
 				if e.GivesUp {
-					rec.Doubt = store.DoubtNone
+					rec.UnknownEffect = store.UnknownEffectNone
 				}
 			}),
 		},
@@ -134,7 +134,7 @@ func giveUpMutants() []mutant {
 			scenario: job,
 			step: before(func(rec *store.Record, e *rules.FailPermanently) {
 				if e.GivesUp {
-					rec.Doubt = store.DoubtNone
+					rec.UnknownEffect = store.UnknownEffectNone
 				}
 			}),
 		},

@@ -120,7 +120,7 @@ type stateEncoder []byte
 func (e *stateEncoder) writeRecord(r *store.Record, listedAt time.Time) {
 	e.writeNumbers(int(r.State), int(r.Recovery.Mode), int(r.Attention.Reasons), r.Retry.Attempt)
 	e.writeNumbers(r.Downstream.VoidGeneration, r.Downstream.KeyEpoch, len(r.Steps))
-	e.writeStrings(string(r.Doubt), string(r.ReasonCode), string(r.Recovery.HandlerKind), r.EndedBy)
+	e.writeStrings(string(r.UnknownEffect), string(r.ReasonCode), string(r.Recovery.HandlerKind), r.EndedBy)
 	e.writeBools(r.Imported, r.Result != nil, r.Retry.Restarts > 0, r.Reconcile.Owner != "", r.Reconcile.Voids)
 	e.writeBools(r.Attention.At.Equal(r.Lease.HeartbeatAt)) // A worker has given it back, and will try again.
 	for _, step := range r.Steps {
