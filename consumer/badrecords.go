@@ -9,7 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
-	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
+	"github.com/claimonce/claimonce/internal/payloadhash"
 	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"

@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/idempotency/httpoutcome"
+	"github.com/claimonce/claimonce/internal/httpoutcome"
 )
 
 // maxBufferedBody limits the memory for one response.

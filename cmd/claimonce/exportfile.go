@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/idempotency/tablescan"
+	"github.com/claimonce/claimonce/internal/tablescan"
 )
 
 // An export scans the whole table, which can take hours. This file makes its output survive a crash: lines go to

@@ -8,7 +8,7 @@ import (
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/term"
 
-	"github.com/claimonce/claimonce/internal/idempotency/tablescan"
+	"github.com/claimonce/claimonce/internal/tablescan"
 )
 
 // A progressMeter shows a progress bar if standard error is a terminal. Otherwise it logs a line each minute.

@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
+	"github.com/claimonce/claimonce/internal/httpretryguard"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )

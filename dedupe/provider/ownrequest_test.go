@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
+	"github.com/claimonce/claimonce/internal/httpretryguard"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 )
 

@@ -6,9 +6,9 @@ import (
 	"math"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
-	"github.com/claimonce/claimonce/internal/idempotency/tablescan"
+	"github.com/claimonce/claimonce/internal/httpretryguard"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/tablescan"
 )
 
 // This file paces the reconciler's scan for stuck records. The scan must end in time, by default within a day, without

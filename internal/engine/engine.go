@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
-	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
-	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
+	"github.com/claimonce/claimonce/internal/httpretryguard"
+	"github.com/claimonce/claimonce/internal/payloadhash"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
-	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
+	"github.com/claimonce/claimonce/internal/sentinel"
 )
 
 // This file decides what a handler's error proves about its side effect, such as a payment. Handlers say so by wrapping

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/sentinel"
 	"github.com/claimonce/claimonce/store"
 )
 

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
-	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
+	"github.com/claimonce/claimonce/internal/httpretryguard"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/sentinel"
 	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 	"github.com/claimonce/claimonce/store"

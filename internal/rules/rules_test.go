@@ -13,8 +13,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/sentinel"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/internal/triage"

@@ -6,7 +6,7 @@
 TRIAL=github.com/Example/rehearsal
 TRIAL_VERSION=v0.99.0
 # The tests of these packages pin what lies in users' tables and at their providers.
-PINNED=(./store ./store/dynamo ./store/postgres ./internal/idempotency/payloadhash ./tests/compat)
+PINNED=(./store ./store/dynamo ./store/postgres ./internal/payloadhash ./tests/compat)
 
 release_rehearsal() {
   local work

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/idempotency/httpoutcome"
+	"github.com/claimonce/claimonce/internal/httpoutcome"
 )
 
 // maxBufferedBody is how much of a response an attempt reads. If the body breaks off within it, the request is retried.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/idempotency/sentinel"
+	"github.com/claimonce/claimonce/internal/sentinel"
 	"github.com/claimonce/claimonce/queue"
 )
 

@@ -1,4 +1,4 @@
-package keyredact_test
+package keytext_test
 
 import (
 	"io/fs"
@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/idempotency/keyredact"
+	"github.com/claimonce/claimonce/internal/keytext"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -28,7 +28,7 @@ func TestFieldsOfAKey(t *testing.T) {
 		{store.Key{}, true, ""},
 	} {
 		var line strings.Builder
-		slog.New(slog.NewTextHandler(&line, nil)).Info("failed", keyredact.Attr(c.key, c.raw))
+		slog.New(slog.NewTextHandler(&line, nil)).Info("failed", keytext.LogAttr(c.key, c.raw))
 		want := "msg=failed" + strings.Replace(c.want, "HASH", c.key.Hash(), 1) + "\n"
 		if !strings.HasSuffix(line.String(), want) {
 			t.Errorf("got %q, want it to end in %q", &line, want)
@@ -39,7 +39,7 @@ func TestFieldsOfAKey(t *testing.T) {
 func TestTextHidesTheKeyByDefault(t *testing.T) {
 	t.Parallel()
 	key := store.Key{ID: "order-17"}
-	if got, want := keyredact.FormatKey(key, false), "key hash "+key.Hash(); got != want {
+	if got, want := keytext.FormatKey(key, false), "key hash "+key.Hash(); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -63,7 +63,7 @@ func TestNoLogLineNamesAKeyByHand(t *testing.T) {
 		text, err := fs.ReadFile(root, path)
 		for i, line := range strings.Split(string(text), "\n") {
 			if isColumn := strings.Contains(line, "{Name: "); byHand.MatchString(line) && !isColumn {
-				t.Errorf("%s:%d: name the key with a KeyAttr method, or with keyredact.Attr", path, i+1)
+				t.Errorf("%s:%d: name the key with a KeyAttr method, or with keytext.Attr", path, i+1)
 			}
 		}
 		return err

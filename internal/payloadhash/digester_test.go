@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
-	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
+	"github.com/claimonce/claimonce/internal/payloadhash"
 )
 
 var secret = []byte("0123456789abcdef")

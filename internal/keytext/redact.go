@@ -1,6 +1,4 @@
-// Package keyredact decides how a log line names an operation's key. All lines use it, so that
-// dedupe.Config.LogRawKeys reaches each of them.
-package keyredact
+package keytext
 
 import (
 	"context"
@@ -10,9 +8,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Attr returns the fields tenant, key_hash and, if raw is set, key. The audit trail uses the same names.
+// This file decides how a log line names an operation's key. All lines use it, so that dedupe.Config.LogRawKeys reaches
+// each of them.
+
+// LogAttr returns the fields tenant, key_hash and, if raw is set, key. The audit trail uses the same names.
 // They form a group without a name, which handlers inline. A key without an ID has no fields.
-func Attr(key store.Key, raw bool) slog.Attr {
+func LogAttr(key store.Key, raw bool) slog.Attr {
 	if key.ID == "" {
 		return slog.GroupAttrs("")
 	}

@@ -7,7 +7,7 @@ import (
 	"net/http/httptrace"
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/idempotency/httpretryguard"
+	"github.com/claimonce/claimonce/internal/httpretryguard"
 )
 
 // These tests call the hooks by hand, to choose their order. Package provider tests the guard under net/http.

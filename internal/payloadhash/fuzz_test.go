@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
-	"github.com/claimonce/claimonce/internal/idempotency/payloadhash"
+	"github.com/claimonce/claimonce/internal/payloadhash"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 

@@ -1,4 +1,4 @@
-package keyescape_test
+package keytext_test
 
 import (
 	"encoding/json"
@@ -6,14 +6,14 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/claimonce/claimonce/internal/idempotency/keyescape"
+	"github.com/claimonce/claimonce/internal/keytext"
 	"github.com/claimonce/claimonce/store"
 )
 
 // keyOfFields returns the key of a body with two fields, or "" if the body has none.
 func keyOfFields(t *testing.T, a, b string) string {
 	t.Helper()
-	read, err := keyescape.FromJSONFields([]string{"/0", "/1"})
+	read, err := keytext.FromJSONFields([]string{"/0", "/1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,14 +31,14 @@ func TestEncodingIsPinned(t *testing.T) {
 	long := strings.Repeat("a", 300)
 	const digestOfLong = ".sha256-mDX6a_TiCpueqBJQYwLpiYJyGmz40srmevVxKb8hrpA"
 	for got, want := range map[string]string{
-		keyescape.Key("re_17.a:b-c"):       "re_17.a:b-c",
-		keyescape.Key("Müller #1, 50%20~"): "Müller #1, 50%20~",
-		keyescape.Key("a/b\n"):             "a_b_.sha256-JBcUxi9waVszL9E6X-61iyW_jziZoOQdgNLdaJLY-Ho",
-		keyescape.Key(long):                long[:204] + digestOfLong,
-		keyOfFields(t, "eu", "café 1"):     "eu,café 1",
-		keyOfFields(t, "a,b", "50%"):       "a%2Cb,50%25",
-		keyescape.Tenant("Müller & Co"):    "Müller & Co",
-		keyescape.Tenant(long):             long[:77] + digestOfLong,
+		keytext.Key("re_17.a:b-c"):       "re_17.a:b-c",
+		keytext.Key("Müller #1, 50%20~"): "Müller #1, 50%20~",
+		keytext.Key("a/b\n"):             "a_b_.sha256-JBcUxi9waVszL9E6X-61iyW_jziZoOQdgNLdaJLY-Ho",
+		keytext.Key(long):                long[:204] + digestOfLong,
+		keyOfFields(t, "eu", "café 1"):   "eu,café 1",
+		keyOfFields(t, "a,b", "50%"):     "a%2Cb,50%25",
+		keytext.Tenant("Müller & Co"):    "Müller & Co",
+		keytext.Tenant(long):             long[:77] + digestOfLong,
 	} {
 		if got != want {
 			t.Errorf("got %s, want %s", got, want)
@@ -54,14 +54,14 @@ func FuzzDifferentIDsStayDifferentAndValid(f *testing.F) {
 	f.Add("é", "e\u0301")
 	f.Add("\xff", "\ufffd")
 	f.Add(long+"a", long+"b")
-	f.Add(long, keyescape.Key(long))
-	f.Add(long, keyescape.Tenant(long))
+	f.Add(long, keytext.Key(long))
+	f.Add(long, keytext.Tenant(long))
 	f.Fuzz(func(t *testing.T, a, b string) {
-		key := store.Key{Tenant: keyescape.Tenant(a), Operation: "o", ID: keyescape.Key(a)}
+		key := store.Key{Tenant: keytext.Tenant(a), Operation: "o", ID: keytext.Key(a)}
 		if err := key.Validate(); err != nil && a != "" {
 			t.Error(err)
 		}
-		for _, encode := range []func(string) string{keyescape.Key, keyescape.Tenant} {
+		for _, encode := range []func(string) string{keytext.Key, keytext.Tenant} {
 			one, other := encode(a), encode(b)
 			if again := encode(one); again != one {
 				t.Errorf("%q became %q at the next hop", one, again)

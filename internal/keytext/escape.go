@@ -1,10 +1,12 @@
-// Package keyescape turns any id, such as a field of a message's body, into a valid idempotency key or tenant.
+// Package keytext spells idempotency keys, for the store and for logs.
+//
+// [Key] and [Tenant] turn any id, such as a field of a message's body, into a valid idempotency key or tenant.
 //
 // A valid text stays as it is. So an id has one spelling, whether it comes from an attribute, a body, an outbox or an
 // operator, and at every further hop. Two ids collide only if one of them spells out the other's digest.
 //
 // Stored records depend on this encoding, so it must never change.
-package keyescape
+package keytext
 
 import (
 	"crypto/sha256"

@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/claimonce/claimonce/internal/idempotency/tablescan"
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/tablescan"
 	"github.com/claimonce/claimonce/store"
 )
 
