@@ -173,7 +173,7 @@ func (s *inheritingSender) Describe() store.SenderCapabilities {
 	return store.SenderCapabilities{InheritLogger: func(l *slog.Logger) { s.logger = l }}
 }
 
-func TestUSR23_StoreAndSenderInheritTheLogger(t *testing.T) {
+func TestStoreAndSenderInheritTheLogger(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var sender inheritingSender
 		h.Config.Dedupe.Sender = struct{ store.Sender }{&sender} // A wrapper hides nothing.
@@ -189,8 +189,8 @@ func TestUSR23_StoreAndSenderInheritTheLogger(t *testing.T) {
 	})
 }
 
-// LIF-15: five messages, the third panics with a nil dereference.
-func TestLIF15_PanicCostsItsMessageOnly(t *testing.T) {
+// Five messages, the third panics with a nil dereference.
+func TestPanicCostsItsMessageOnly(t *testing.T) {
 	for _, mode := range []string{"rerun", "no_rerun"} {
 		t.Run(mode, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *harness) {

@@ -86,7 +86,7 @@ func (h *harness) deploy(handler consumer.Handler) {
 	elapse(time.Second)
 }
 
-func TestUSR08_RecordsSurviveAChangeOfHandlerOrRules(t *testing.T) {
+func TestRecordsSurviveAChangeOfHandlerOrRules(t *testing.T) {
 	type release struct {
 		decodes bool
 		rules   fingerprint.Config
@@ -121,7 +121,7 @@ func TestUSR08_RecordsSurviveAChangeOfHandlerOrRules(t *testing.T) {
 	}
 }
 
-func TestUSR08_UnknownSchemeIsDeadLetteredAfterAWait(t *testing.T) {
+func TestUnknownSchemeIsDeadLetteredAfterAWait(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		log := &page{}
 		h.Config.Logger = slog.New(slog.NewTextHandler(log, nil))
@@ -163,7 +163,7 @@ func TestRawAndDecodeCompareABodyThatIsNotJSONByItsBytes(t *testing.T) {
 	})
 }
 
-func TestUSR12_BodyWithTwoAmountsIsDeadLettered(t *testing.T) {
+func TestBodyWithTwoAmountsIsDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.Send(message("k", `{"amount":1,"Amount":900}`))
 		h.RunWorkerFor(time.Second)
@@ -172,7 +172,7 @@ func TestUSR12_BodyWithTwoAmountsIsDeadLettered(t *testing.T) {
 	})
 }
 
-func TestUSR02_HandlerGetsExactNumbers(t *testing.T) {
+func TestHandlerGetsExactNumbers(t *testing.T) {
 	type tree struct {
 		Left *tree `json:",omitempty"`
 		IDs  *[1]any

@@ -281,7 +281,7 @@ func TestCorruptRecordIsNoOutage(t *testing.T) {
 
 // Another program writes into a record while its handler runs: the outcome can never be written, and the handler's
 // place must not be held for it.
-func TestUSR22_RecordCorruptWhileItsHandlerRuns(t *testing.T) {
+func TestRecordCorruptWhileItsHandlerRuns(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 1
 		corrupt := false
@@ -308,7 +308,7 @@ func TestUSR22_RecordCorruptWhileItsHandlerRuns(t *testing.T) {
 	})
 }
 
-func TestUSR06_UnusableRecordIsReported(t *testing.T) {
+func TestUnusableRecordIsReported(t *testing.T) {
 	failWith := func(err error) func(*harness) {
 		return func(h *harness) {
 			h.Store.SetHooks(func(_, id string, _ store.Record) error {

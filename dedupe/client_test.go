@@ -53,9 +53,9 @@ func TestConfigReportsEveryProblem(t *testing.T) {
 	}
 }
 
-// OPS-11: combinations under which a healthy owner would lose its lease, or a window end too soon, are rejected.
+// Combinations under which a healthy owner would lose its lease, or a window end too soon, are rejected.
 // Reported elsewhere: a reaper killed healthy jobs with slow heartbeats. https://github.com/hurttlocker/o8/issues/1585
-func TestOPS11_ConfigRelations(t *testing.T) {
+func TestConfigRelations(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		cfg dedupe.Config
@@ -124,7 +124,7 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 	}
 }
 
-func TestUSR10_OutboxChangesOnlyAnInvalidKey(t *testing.T) {
+func TestOutboxChangesOnlyAnInvalidKey(t *testing.T) {
 	t.Parallel()
 	cfg := new(fakeSender).DedupeConfig()
 	client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), cfg)

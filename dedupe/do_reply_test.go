@@ -30,7 +30,7 @@ func wantAction(t *testing.T, client *dedupe.Client, err error, want dedupe.Acti
 	return reply
 }
 
-func TestUSR24_DoSaysWhatBecomesOfTheMessage(t *testing.T) {
+func TestDoSaysWhatBecomesOfTheMessage(t *testing.T) {
 	t.Parallel()
 	const retry, remove, dead = dedupe.ActionRetry, dedupe.ActionAck, dedupe.ActionDeadLetter
 	boom := errors.New("boom")
@@ -55,7 +55,7 @@ func TestUSR24_DoSaysWhatBecomesOfTheMessage(t *testing.T) {
 	}
 }
 
-func TestUSR24_DoSaysHowLongToWait(t *testing.T) {
+func TestDoSaysHowLongToWait(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
 		wantWait := func(err error, want time.Duration) {
@@ -77,7 +77,7 @@ func TestUSR24_DoSaysHowLongToWait(t *testing.T) {
 	})
 }
 
-func TestUSR24_MessageStaysUntilItsRepliesAreSent(t *testing.T) {
+func TestMessageStaysUntilItsRepliesAreSent(t *testing.T) {
 	t.Parallel()
 	down := errors.New("down")
 	sender := outbox.SendFunc(func(context.Context, store.OutboxBatch) error { return down })
@@ -96,7 +96,7 @@ func TestUSR24_MessageStaysUntilItsRepliesAreSent(t *testing.T) {
 		})
 }
 
-func TestUSR24_DefaultWindowOutlastsSQS(t *testing.T) {
+func TestDefaultWindowOutlastsSQS(t *testing.T) {
 	t.Parallel()
 	bubble(t, dedupe.AtLeastOnce(), dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
 		wantAction(t, client, nil, dedupe.ActionAck)
@@ -107,7 +107,7 @@ func TestUSR24_DefaultWindowOutlastsSQS(t *testing.T) {
 	})
 }
 
-func TestUSR24_PaidWithoutAUsableResultIsDeleted(t *testing.T) {
+func TestPaidWithoutAUsableResultIsDeleted(t *testing.T) {
 	t.Parallel()
 	for body, want := range map[string]error{"": nil, `{"id":7}`: dedupe.ErrNoResult, `{} {}`: dedupe.ErrNoResult} {
 		bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
@@ -125,7 +125,7 @@ func TestUSR24_PaidWithoutAUsableResultIsDeleted(t *testing.T) {
 	}
 }
 
-func TestUSR09_DoTellsRequestsApartOrRejectsThem(t *testing.T) {
+func TestDoTellsRequestsApartOrRejectsThem(t *testing.T) {
 	t.Parallel()
 	protobuf := "\n{" + strings.Repeat("x", 123) // Its first field has 123 bytes, so it begins like JSON.
 	for name, c := range map[string]struct {
@@ -190,7 +190,7 @@ func TestActionPrintsItsName(t *testing.T) {
 	}
 }
 
-func TestUSR02_ReplayedNumberIsExact(t *testing.T) {
+func TestReplayedNumberIsExact(t *testing.T) {
 	t.Parallel()
 	const id = json.Number("1234567890123456789")
 	pay := func(context.Context, *dedupe.Operation) (map[string]any, error) { return map[string]any{"id": id}, nil }
@@ -204,7 +204,7 @@ func TestUSR02_ReplayedNumberIsExact(t *testing.T) {
 	})
 }
 
-func TestUSR17_DoTellsAReplayedFailure(t *testing.T) {
+func TestDoTellsAReplayedFailure(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
 		for _, want := range []bool{false, true} {
@@ -216,7 +216,7 @@ func TestUSR17_DoTellsAReplayedFailure(t *testing.T) {
 	})
 }
 
-func TestUSR17_ExhaustedMessageIsReplayedFromItsRecord(t *testing.T) {
+func TestExhaustedMessageIsReplayedFromItsRecord(t *testing.T) {
 	t.Parallel()
 	bubble(t, dedupe.AtLeastOnce(), dedupe.Config{MaxAttempts: 1},
 		func(t *testing.T, _ *faultyStore, client *dedupe.Client) {

@@ -6,7 +6,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-func TestUSR14_AttributeNamesIgnoreOnlyASCIICase(t *testing.T) {
+func TestAttributeNamesIgnoreOnlyASCIICase(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string]bool{"kEY-é": true, "\u212aey-é": false, "Key-É": false, "Key\ré": false} {
 		m := queue.Message{Attributes: []queue.Attribute{{Name: name}}}

@@ -406,7 +406,7 @@ func TestOneGroupReadsSeveralTopicsWithAConsumerForEach(t *testing.T) {
 	})
 }
 
-func TestUSR23_KafkaInheritsTheLogger(t *testing.T) {
+func TestKafkaInheritsTheLogger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := newBroker(t.Context())
 		if err != nil {

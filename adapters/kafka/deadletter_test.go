@@ -23,10 +23,10 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// KAF-05: what can never be run goes to the dead letters, and the position moves on.
+// What can never be run goes to the dead letters, and the position moves on.
 // Reported elsewhere: an undecodable record blocked its partition forever.
 // https://github.com/spring-projects/spring-kafka/issues/1287
-func TestWhatCannotBeRunIsDeadLetteredKAF05(t *testing.T) {
+func TestWhatCannotBeRunIsDeadLettered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
@@ -67,10 +67,10 @@ func TestWhatCannotBeRunIsDeadLetteredKAF05(t *testing.T) {
 	})
 }
 
-// KAF-12: while dead letters cannot be written, nothing is lost, the position stays, and other keys go on.
+// While dead letters cannot be written, nothing is lost, the position stays, and other keys go on.
 // Reported elsewhere: the offset was committed although the dead letter failed.
 // https://github.com/PostHog/posthog/pull/95200
-func TestDeadLettersThatFailKAF12(t *testing.T) {
+func TestDeadLettersThatFail(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
@@ -97,7 +97,7 @@ func TestDeadLettersThatFailKAF12(t *testing.T) {
 	})
 }
 
-func TestUSR11_LargestRecordBecomesAStub(t *testing.T) {
+func TestLargestRecordBecomesAStub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
@@ -112,7 +112,7 @@ func TestUSR11_LargestRecordBecomesAStub(t *testing.T) {
 	})
 }
 
-func TestSEC02_NoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
+func TestNoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 	t.Parallel()
 	large := basetest.IncompressibleBytes(10_000)
 	position := append([]byte("jobs/"), large...) // A position in another topic would not be copied.
@@ -154,7 +154,7 @@ func TestSEC02_NoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 }
 
 // A stub that is moved back and dead-lettered again must not turn into a valid record with an empty value.
-func TestSEC02_CopyOfARejectedRecordIsRejected(t *testing.T) {
+func TestCopyOfARejectedRecordIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{deadletter.AttributeStub, deadletter.AttributeSentAt} {
 		r := &kgo.Record{Timestamp: time.Unix(1, 0), Headers: []kgo.RecordHeader{{Key: name, Value: []byte("10000")}}}
@@ -167,7 +167,7 @@ func TestSEC02_CopyOfARejectedRecordIsRejected(t *testing.T) {
 	}
 }
 
-func TestUSR14_OwnHeadersIgnoreASCIICase(t *testing.T) {
+func TestOwnHeadersIgnoreASCIICase(t *testing.T) {
 	t.Parallel()
 	sent := time.Unix(1000, 0)
 	r := &kgo.Record{Topic: "jobs", Timestamp: sent}

@@ -416,7 +416,7 @@ func (x *team) redriveOnlyTo(topic string) {
 }
 
 // A broker with default settings accepts both kinds of batch.
-func TestServerSEC01_UnreadableBatchBecomesAStub(t *testing.T) {
+func TestServerUnreadableBatchBecomesAStub(t *testing.T) {
 	basetest.SkipIfShort(t)
 	x, _ := serverTeam(t, 1, nil)
 	x.passesUnreadable(22<<20, kgo.ProducerBatchCompression(kgo.ZstdCompression()))

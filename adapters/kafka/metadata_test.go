@@ -122,10 +122,10 @@ func (x *team) retain(d time.Duration) {
 	})
 }
 
-// KAF-07: a group whose positions are gone reads all again, and runs nothing again.
+// A group whose positions are gone reads all again, and runs nothing again.
 // Reported elsewhere: the group's offsets expired, and the whole topic was read again.
 // https://github.com/dpkp/kafka-python/issues/612
-func TestForgottenPositionsRunNothingAgainKAF07(t *testing.T) {
+func TestForgottenPositionsRunNothingAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 2)
@@ -147,8 +147,8 @@ func TestForgottenPositionsRunNothingAgainKAF07(t *testing.T) {
 	})
 }
 
-// KAF-07: a window shorter than the topic keeps its records is rejected at the start.
-func TestWindowMustOutliveTheTopicKAF07(t *testing.T) {
+// A window shorter than the topic keeps its records is rejected at the start.
+func TestWindowMustOutliveTheTopic(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		topic  map[string]string

@@ -21,10 +21,10 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// KAF-02: what is done behind a record that is not must not be committed past it.
+// What is done behind a record that is not must not be committed past it.
 // Reported elsewhere: a commit skipped an unfinished record, and a crash lost it.
 // https://github.com/segmentio/kafka-go/issues/202
-func TestPositionStopsAtWhatIsNotDoneKAF02(t *testing.T) {
+func TestPositionStopsAtWhatIsNotDone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
@@ -52,11 +52,11 @@ func TestPositionStopsAtWhatIsNotDoneKAF02(t *testing.T) {
 	})
 }
 
-// KAF-01 and KAF-04: a rebalance while a handler runs for longer than it waits. What was buffered starts once, at its
+// A rebalance while a handler runs for longer than it waits. What was buffered starts once, at its
 // new owner; what runs goes on, and its copy waits for it.
 // Reported elsewhere: a worker kept processing its buffer after losing the partition.
 // https://github.com/knative-extensions/eventing-kafka/issues/629
-func TestRebalanceWhileHandlersRunKAF01KAF04(t *testing.T) {
+func TestRebalanceWhileHandlersRun(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 2)

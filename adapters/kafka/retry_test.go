@@ -320,7 +320,7 @@ func TestUnknownTypesHoldTheirKeyForHalfAnHourInAll(t *testing.T) {
 	})
 }
 
-func TestUSR13_DelaySurvivesItsWorker(t *testing.T) {
+func TestDelaySurvivesItsWorker(t *testing.T) {
 	t.Parallel()
 	for name, replace := range map[string]func(*team, *member) *member{
 		"restart": func(x *team, old *member) *member { old.stop(); return x.start() },

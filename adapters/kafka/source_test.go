@@ -19,9 +19,9 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// LIF-10 and LIF-12: a worker is told to stop while it polls and handlers run that honor their context. No attempt is
+// A worker is told to stop while it polls and handlers run that honor their context. No attempt is
 // burnt, and the next worker has all at once.
-func TestStopBurnsNoAttemptsLIF10LIF12(t *testing.T) {
+func TestStopBurnsNoAttempts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
@@ -48,8 +48,8 @@ func TestStopBurnsNoAttemptsLIF10LIF12(t *testing.T) {
 	})
 }
 
-// LIF-11: a stop gives handlers their time, and what they did is committed.
-func TestStopLetsHandlersEndLIF11(t *testing.T) {
+// A stop gives handlers their time, and what they did is committed.
+func TestStopLetsHandlersEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
@@ -134,10 +134,10 @@ func nothing(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result,
 	return dedupe.Result{}, nil
 }
 
-// KAF-10: a value that is null is neither empty nor the text null, to handlers, fingerprints and dead letters.
+// A value that is null is neither empty nor the text null, to handlers, fingerprints and dead letters.
 // Reported elsewhere: a null value crashed decoders, or turned into "" or "null".
 // https://github.com/segmentio/kafka-go/issues/659
-func TestNullValuesKAF10(t *testing.T) {
+func TestNullValues(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
@@ -172,9 +172,9 @@ func TestNullValuesKAF10(t *testing.T) {
 	})
 }
 
-// KAF-14: attempts are bounded, over restarts too, and meanwhile other keys go on.
+// Attempts are bounded, over restarts too, and meanwhile other keys go on.
 // Reported elsewhere: a failing handler was retried forever. https://github.com/it-at-m/zammad-ai/issues/173
-func TestAttemptsAreBoundedKAF14(t *testing.T) {
+func TestAttemptsAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 2)

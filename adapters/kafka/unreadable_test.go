@@ -88,7 +88,7 @@ func (x *team) passesUnreadable(size int, opts ...kgo.Opt) {
 	}
 }
 
-func TestSEC01_UnreadableBatchBecomesAStub(t *testing.T) {
+func TestUnreadableBatchBecomesAStub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
@@ -101,7 +101,7 @@ func TestSEC01_UnreadableBatchBecomesAStub(t *testing.T) {
 }
 
 // Without its stub, a batch is not passed: a worker with a higher limit still runs all its records.
-func TestSEC01_BatchWaitsForItsStub(t *testing.T) {
+func TestBatchWaitsForItsStub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
@@ -136,7 +136,7 @@ func (u *unpacked) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m k
 }
 
 // One fetch can hold hundreds of batches that each stay just below the limit.
-func TestSEC01_ManyLargeBatchesDoNotFillTheMemory(t *testing.T) {
+func TestManyLargeBatchesDoNotFillTheMemory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
@@ -158,7 +158,7 @@ func TestSEC01_ManyLargeBatchesDoNotFillTheMemory(t *testing.T) {
 }
 
 // The client reports only once that it got no committed offset, and never reads that partition.
-func TestSEC01_PartitionWithoutItsOffsetStaysInHealth(t *testing.T) {
+func TestPartitionWithoutItsOffsetStaysInHealth(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 2)
@@ -175,7 +175,7 @@ func TestSEC01_PartitionWithoutItsOffsetStaysInHealth(t *testing.T) {
 }
 
 // A program that uses the source without a consumer may ack the record that stands for the batch.
-func TestSEC01_AckOfABatchWritesItsStub(t *testing.T) {
+func TestAckOfABatchWritesItsStub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)

@@ -75,9 +75,9 @@ func (h *harness) fetch(queue string) types.Message {
 	return m
 }
 
-// SQS-17: a message that has ten attributes is dead-lettered with ten, the key among them as it was, and what was taken
+// A message that has ten attributes is dead-lettered with ten, the key among them as it was, and what was taken
 // in comes back.
-func TestSQS17_DeadLetterOfTenAttributes(t *testing.T) {
+func TestDeadLetterOfTenAttributes(t *testing.T) {
 	for name, least := range map[string]types.MessageAttributeValue{
 		"text":   value("String", "<\"é\t&>"),
 		"number": value("Number.eur", "4.20"),
@@ -135,8 +135,8 @@ func TestSQS17_DeadLetterOfTenAttributes(t *testing.T) {
 	}
 }
 
-// SQS-17: the key stays readable for other programs, even if it is the smallest attribute.
-func TestSQS17_TheKeyIsTakenInLast(t *testing.T) {
+// The key stays readable for other programs, even if it is the smallest attribute.
+func TestTheKeyIsTakenInLast(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s, sent := h.open(adapter.Config{}), values{"Idempotency-Key": value("String", "k")}
 		for i := range 9 {
@@ -261,8 +261,8 @@ func TestForgedSentTimeDoesNotHelp(t *testing.T) {
 	})
 }
 
-// SQS-17: SQS's own redrive, as the console starts it, is enough.
-func TestSQS17_RedriveBringsTenAttributesBack(t *testing.T) {
+// SQS's own redrive, as the console starts it, is enough.
+func TestRedriveBringsTenAttributesBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		sent := ten("X", value("Binary", "\xff"))

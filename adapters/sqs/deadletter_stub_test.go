@@ -49,7 +49,7 @@ func (h *harness) wantStubs(err error, body []byte) {
 	h.wantLeft(0)
 }
 
-func TestSEC02_NoMessageHoldsItsGroup(t *testing.T) {
+func TestNoMessageHoldsItsGroup(t *testing.T) {
 	forged := func(name, kind, v string) values {
 		text := fmt.Sprintf(`{"Attributes":{%q:{"Type":%q,"Value":"%s"}}}`, name, kind, v)
 		return values{deadletter.AttributePacked: value("String", text), "Logo": value("Binary.png", "\x00\xff")}
@@ -92,7 +92,7 @@ func TestSEC02_NoMessageHoldsItsGroup(t *testing.T) {
 	}
 }
 
-func TestSEC02_StubNeverRuns(t *testing.T) {
+func TestStubNeverRuns(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		attrs := values{deadletter.AttributeStub: value("String", "id 1/1")}
@@ -107,7 +107,7 @@ func TestSEC02_StubNeverRuns(t *testing.T) {
 	})
 }
 
-func TestSEC02_MessageStaysUntilAllStubsAreSent(t *testing.T) {
+func TestMessageStaysUntilAllStubsAreSent(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		m := h.sendWith(s, 0, "body")
@@ -119,7 +119,7 @@ func TestSEC02_MessageStaysUntilAllStubsAreSent(t *testing.T) {
 	})
 }
 
-func TestUSR14_OwnAttributesIgnoreCase(t *testing.T) {
+func TestOwnAttributesIgnoreCase(t *testing.T) {
 	for name, v := range map[string]string{
 		"claimonce-sent": "1999-12-01T00:00:00Z", "CLAIMONCE-DEAD-LETTER": `{"Claimonce-Sent":"1999-12-01T00:00:00Z"}`,
 	} {
@@ -131,7 +131,7 @@ func TestUSR14_OwnAttributesIgnoreCase(t *testing.T) {
 	}
 }
 
-func TestSEC02_TinyDeadLetterQueueIsNotFlooded(t *testing.T) {
+func TestTinyDeadLetterQueueIsNotFlooded(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{DeadLetterURL: h.makeQueue("tiny", map[string]string{"MaximumMessageSize": "1024"})})
 		err := s.DeadLetter(t.Context(), h.sendWith(s, 0, strings.Repeat("x", 10_000)), exhausted())
@@ -145,7 +145,7 @@ func TestSEC02_TinyDeadLetterQueueIsNotFlooded(t *testing.T) {
 	})
 }
 
-func TestSEC02_LargestMessageOfTheTerraformQueueIsCopiedWhole(t *testing.T) {
+func TestLargestMessageOfTheTerraformQueueIsCopiedWhole(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.queue = iamtest.CreateQueuesLikeTerraform(t, h.client, "pay")
 		body := strings.Repeat("x", 1<<20-8<<10+1)

@@ -15,9 +15,9 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// OPS-03, OPS-04: a receive that fails comes back at once, after one call, so that the consumer's back-off bounds the
+// A receive that fails comes back at once, after one call, so that the consumer's back-off bounds the
 // calls; and the next one works, without a new source.
-func TestOPS03_FailedReceive(t *testing.T) {
+func TestFailedReceive(t *testing.T) {
 	for code, setup := range map[string]bool{
 		"AWS.SimpleQueueService.NonExistentQueue": true,
 		"com.amazonaws.sqs#QueueDoesNotExist":     true,
@@ -61,8 +61,8 @@ const (
 	secretBody = `{"card":"of Jane Roe"}`
 )
 
-// OPS-08: nobody who reads errors and logs learns bodies, keys, or the handles by which messages can be deleted.
-func TestOPS08_ErrorsTellNoSecrets(t *testing.T) {
+// Nobody who reads errors and logs learns bodies, keys, or the handles by which messages can be deleted.
+func TestErrorsTellNoSecrets(t *testing.T) {
 	const down = http.StatusInternalServerError
 	for name, c := range map[string]struct {
 		fault awstest.Fault

@@ -127,9 +127,9 @@ func TestStandardReceiveIsNotRepeated(t *testing.T) {
 	})
 }
 
-// SQS-08: a FIFO queue rejects the delete by an expired handle. The delivery is over; the message is not.
+// A FIFO queue rejects the delete by an expired handle. The delivery is over; the message is not.
 // Reported elsewhere: a FIFO receipt handle expired before the delete. https://github.com/aws/aws-sdk-js/issues/1750
-func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
+func TestFIFODeleteByAnExpiredHandle(t *testing.T) {
 	inFIFO(t, func(t *testing.T, r *harness) {
 		s := r.open(adapter.Config{})
 		r.sendTo("a", "a0", "a1")
@@ -161,7 +161,7 @@ func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 }
 
 // A stop gives back what a poll brought, and it comes to another worker at once and in order.
-func TestLIF10_FIFOGivesBackInOrder(t *testing.T) {
+func TestFIFOGivesBackInOrder(t *testing.T) {
 	inFIFO(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{VisibilityTimeout: 10 * time.Minute})
 		h.sendTo("a", numbered("a", 4)...)
@@ -226,7 +226,6 @@ type deviation struct {
 	ask  func(ctx context.Context, client *sqs.Client) error // what the server does otherwise
 }
 
-// SQS-13.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/using-messagededuplicationid-property.html
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/enable-high-throughput-fifo.html
 func deviations() []deviation {
@@ -238,7 +237,7 @@ func deviations() []deviation {
 	}
 }
 
-func TestSQS13_AwstestDeviatesInNothing(t *testing.T) {
+func TestAwstestDeviatesInNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, d := range deviations() {
 			if err := d.ask(t.Context(), inProcess()); err != nil {

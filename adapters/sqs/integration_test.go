@@ -41,7 +41,7 @@ func onServer(t *testing.T) *harness {
 	return h
 }
 
-// SQS-05, SQS-07: failures of entries map back to their messages.
+// Failures of entries map back to their messages.
 func TestServerBatchWithAnEntryThatFails(t *testing.T) {
 	t.Parallel()
 	h := onServer(t)
@@ -245,9 +245,9 @@ func deviates() map[string][]string {
 	}
 }
 
-// SQS-13: what the server does with deduplication is told, whatever it is.
+// What the server does with deduplication is told, whatever it is.
 // Reported elsewhere: emulators deduplicated differently from AWS. https://github.com/softwaremill/elasticmq/issues/354
-func TestSQS13_ServerDeviations(t *testing.T) {
+func TestServerDeviations(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	server := serverName(t)
@@ -295,8 +295,8 @@ func serverName(t *testing.T) string {
 	return "unknown"
 }
 
-// SQS-17 on a third-party server: ten attributes in, ten out, and after a move back they are what they were.
-func TestServerSQS17_DeadLetterOfTenAttributes(t *testing.T) {
+// On a third-party server: ten attributes in, ten out, and after a move back they are what they were.
+func TestServerDeadLetterOfTenAttributes(t *testing.T) {
 	t.Parallel()
 	h := onServer(t)
 	s := h.open(adapter.Config{})

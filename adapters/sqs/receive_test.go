@@ -22,10 +22,10 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// SQS-01: a queue's own visibility counts unless another is configured.
+// A queue's own visibility counts unless another is configured.
 // Reported elsewhere: a library overrode the queue's 150 s visibility timeout with 30 s, so slow handlers ran
 // repeatedly. https://github.com/Particular/NServiceBus/issues/6197
-func TestSQS01_Visibility(t *testing.T) {
+func TestVisibility(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		configured time.Duration
@@ -62,10 +62,10 @@ func TestSQS01_Visibility(t *testing.T) {
 	}
 }
 
-// SQS-15: what is not asked for is not sent, and a key would seem to be missing.
+// What is not asked for is not sent, and a key would seem to be missing.
 // Reported elsewhere: the key seemed missing because the receive didn't request it.
 // https://github.com/softwaremill/elasticmq/pull/106
-func TestSQS15_AllAttributesAreAskedFor(t *testing.T) {
+func TestAllAttributesAreAskedFor(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		send(t, h.client, h.queue, queue.Message{

@@ -151,8 +151,8 @@ func (h *harness) openAt(url string) *adapter.Source {
 	return h.open(adapter.Config{})
 }
 
-// OPS-03: what only an operator can fix says so, and what to do; the rest does not.
-func TestOPS03_CheckTellsWhatAnOperatorMustFix(t *testing.T) {
+// What only an operator can fix says so, and what to do; the rest does not.
+func TestCheckTellsWhatAnOperatorMustFix(t *testing.T) {
 	for code, want := range map[string]string{
 		"AccessDeniedException":          "allow sqs:ReceiveMessage",
 		"AccessDenied":                   "sqs:GetQueueAttributes on the dead-letter queue",

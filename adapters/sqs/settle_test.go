@@ -45,10 +45,10 @@ func (h *harness) gathered(s *adapter.Source, f func()) {
 	wait()
 }
 
-// SQS-05: a batch delete gets status 200 and a failed entry in it.
+// A batch delete gets status 200 and a failed entry in it.
 // Reported elsewhere: failed entries of a batch delete went unnoticed behind status 200.
 // https://github.com/bbc/sqs-consumer/issues/193
-func TestSQS05_OnlyTheFailedEntryIsSentAgain(t *testing.T) {
+func TestOnlyTheFailedEntryIsSentAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.gathered(s, func() {
@@ -90,7 +90,7 @@ func TestSQS05_OnlyTheFailedEntryIsSentAgain(t *testing.T) {
 	})
 }
 
-func TestSQS05_SendersFaultIsNotSentAgain(t *testing.T) {
+func TestSendersFaultIsNotSentAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.send("body")
@@ -110,7 +110,7 @@ func TestSQS05_SendersFaultIsNotSentAgain(t *testing.T) {
 	})
 }
 
-func TestSQS05_NothingIsSentForEver(t *testing.T) {
+func TestNothingIsSentForEver(t *testing.T) {
 	for _, f := range []awstest.Fault{
 		awstest.FailEntries("DeleteMessageBatch", false, 0),
 		awstest.FailBefore("DeleteMessageBatch", http.StatusServiceUnavailable, "ServiceUnavailable"),
@@ -149,10 +149,10 @@ func TestWholeCallIsRepeated(t *testing.T) {
 	})
 }
 
-// SQS-07: one message in two deliveries, deleted in one batch with eight others.
+// One message in two deliveries, deleted in one batch with eight others.
 // Reported elsewhere: a repeated message id made AWS reject a whole batch delete.
 // https://github.com/awspring/spring-cloud-aws/pull/1654
-func TestSQS07_OneMessageTwiceInABatch(t *testing.T) {
+func TestOneMessageTwiceInABatch(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.gathered(s, func() {
@@ -187,8 +187,8 @@ func TestSQS07_OneMessageTwiceInABatch(t *testing.T) {
 	})
 }
 
-// SQS-07: a failure of one entry is the failure of its message.
-func TestSQS07_FailuresMapBack(t *testing.T) {
+// A failure of one entry is the failure of its message.
+func TestFailuresMapBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.gathered(s, func() {

@@ -84,8 +84,8 @@ func attributesOf(m *queue.Message) string {
 	return strings.Join(sorted(all), "\n")
 }
 
-// SQS-14 on a third-party SNS: one publish, delivered raw to one queue and as a notification to another.
-func TestServerSQS14_RawAndNotificationAreTheSame(t *testing.T) {
+// On a third-party SNS: one publish, delivered raw to one queue and as a notification to another.
+func TestServerRawAndNotificationAreTheSame(t *testing.T) {
 	t.Parallel()
 	wrapped, raw := onServer(t), onServer(t)
 	topic := sns(t, "CreateTopic", url.Values{"Name": {queueNameOf(wrapped.queue)}}).Topic
@@ -114,8 +114,8 @@ func TestServerSQS14_RawAndNotificationAreTheSame(t *testing.T) {
 	}
 }
 
-// SQS-14: with envelopes off the message has no key, and a hint.
-func TestServerSQS14_EnvelopesOff(t *testing.T) {
+// With envelopes off the message has no key, and a hint.
+func TestServerEnvelopesOff(t *testing.T) {
 	t.Parallel()
 	h := onServer(t)
 	topic := sns(t, "CreateTopic", url.Values{"Name": {queueNameOf(h.queue)}}).Topic

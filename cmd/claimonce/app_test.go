@@ -114,7 +114,7 @@ func TestShellCompletesKeys(t *testing.T) {
 	})
 }
 
-func TestSEC03_OnlyKeyedFingerprintsLeaveTheStore(t *testing.T) {
+func TestOnlyKeyedFingerprintsLeaveTheStore(t *testing.T) {
 	for _, secret := range [][]byte{nil, []byte("0123456789abcdef")} {
 		dir := t.TempDir()
 		onCall(t, func(t *testing.T, h *harness) {
@@ -141,7 +141,7 @@ func TestSEC03_OnlyKeyedFingerprintsLeaveTheStore(t *testing.T) {
 	}
 }
 
-func TestSEC07_APasswordNeedsTLS(t *testing.T) {
+func TestAPasswordNeedsTLS(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		const args = " -o refund --topic t --dead-letters d --sasl-user ann --brokers localhost,192.0.2.1:9092"
 		for _, command := range []string{"doctor", "redrive"} {
@@ -161,7 +161,7 @@ func TestSEC07_APasswordNeedsTLS(t *testing.T) {
 	}
 }
 
-func TestSEC07_ALocalBrokerCannotRedirectThePassword(t *testing.T) {
+func TestALocalBrokerCannotRedirectThePassword(t *testing.T) {
 	client, err := (&queueflags.KafkaFlags{Brokers: []string{"localhost"}, User: "ann", Password: "secret"}).NewClient()
 	if err != nil {
 		t.Fatal(err)

@@ -31,7 +31,7 @@ func (h *harness) poseAsAWS(request *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func TestSEC06_EveryChangeIsAuditedFirst(t *testing.T) {
+func TestEveryChangeIsAuditedFirst(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "all.jsonl")
 	for command, args := range map[string]string{
 		"resolve": "lost -o refund -t acme --skip-steps --yes",

@@ -114,7 +114,7 @@ func TestAPromptCanBeInterrupted(t *testing.T) {
 	})
 }
 
-func TestUSR20_ResolveCorrectsAStoredResult(t *testing.T) {
+func TestResolveCorrectsAStoredResult(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		h.leave("k", true, nil)
 		h.does("table create --audit-table trail", 0)

@@ -24,7 +24,7 @@ func wantHarmless(t *testing.T, out string) {
 }
 
 // A client rejects this tenant, but another program can write it to the table.
-func TestSEC05_ATenantCannotSteerTheTerminal(t *testing.T) {
+func TestATenantCannotSteerTheTerminal(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		h.leave("k", true, errReset)
 		rec := h.wantState(keyOf("k"), store.StateUnknown)
@@ -56,7 +56,7 @@ func TestSEC05_ATenantCannotSteerTheTerminal(t *testing.T) {
 	})
 }
 
-func TestSEC05_ADeadLetterCannotSteerTheTerminal(t *testing.T) {
+func TestADeadLetterCannotSteerTheTerminal(t *testing.T) {
 	var out strings.Builder
 	deadLetters := []triage.DeadLetter{{Message: &queue.Message{DeadLetterReason: hostile}, Explanation: hostile}}
 	if err := (&app{stdout: &out}).printDeadLetters(deadLetters, triage.RedriveOptions{}, time.Time{}); err != nil {

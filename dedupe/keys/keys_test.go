@@ -115,7 +115,7 @@ func TestTimeIsInTheKey(t *testing.T) {
 }
 
 // Reported elsewhere: concurrent generators made the same key. https://github.com/oklog/ulid/issues/33
-func TestKEY10_ManyGoroutines(t *testing.T) {
+func TestManyGoroutines(t *testing.T) {
 	t.Parallel()
 	wantDistinctKeys(t, 64, 500)
 }
@@ -154,7 +154,7 @@ func wantDistinctKeys(t *testing.T, goroutines, each int) {
 	}
 }
 
-func TestKEY12_FailingSource(t *testing.T) {
+func TestFailingSource(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("broken")
 	sources := map[string]struct {
@@ -186,7 +186,7 @@ func TestKEY12_FailingSource(t *testing.T) {
 	}
 }
 
-func TestKEY12_ShortReadsAreCompleted(t *testing.T) {
+func TestShortReadsAreCompleted(t *testing.T) {
 	t.Parallel()
 	// One byte at a time, with an empty read before each, and the end reported
 	// together with the last byte.

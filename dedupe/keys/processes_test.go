@@ -127,7 +127,7 @@ func TestFileRaceOfProcesses(t *testing.T) {
 }
 
 // Reported elsewhere: processes started together made the same keys. https://github.com/hashicorp/packer/pull/557
-func TestKEY12_ManyProcesses(t *testing.T) {
+func TestManyProcesses(t *testing.T) {
 	t.Parallel()
 	const processes = 50
 	seen := map[string]struct{}{}
@@ -141,7 +141,7 @@ func TestKEY12_ManyProcesses(t *testing.T) {
 	}
 }
 
-func TestKEY10_ManyGoroutinesMakeMillionsOfKeys(t *testing.T) {
+func TestManyGoroutinesMakeMillionsOfKeys(t *testing.T) {
 	t.Parallel()
 	wantDistinctKeys(t, 64, 10_000)
 }

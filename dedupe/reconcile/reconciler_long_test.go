@@ -71,7 +71,7 @@ func TestBackOffAndGivingUp(t *testing.T) {
 
 // Three reconcilers of three processes over one table: found by the index and by the scan, looked up once,
 // resolved once, whatever responses of the table are lost.
-func TestLIF04_ThreeReconcilersOverOneTable(t *testing.T) {
+func TestThreeReconcilersOverOneTable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		open, server := newTable(t)

@@ -25,7 +25,7 @@ import (
 
 // What died before its effect runs once, what died after it is completed without a run: asked twice, and by three at
 // once.
-func TestLIF04_CrashBeforeAndAfterTheEffect(t *testing.T) {
+func TestCrashBeforeAndAfterTheEffect(t *testing.T) {
 	t.Parallel()
 	for name, by := range map[string]func(*bank) dedupe.Recovery{
 		"looked up": func(b *bank) dedupe.Recovery { return lookupRecovery(b.lookup) },
@@ -67,7 +67,7 @@ func TestLIF04_CrashBeforeAndAfterTheEffect(t *testing.T) {
 }
 
 // A healthy job of ten minutes is never touched, whatever its lease says in between.
-func TestOPS11_ALiveLeaseIsNeverTouched(t *testing.T) {
+func TestALiveLeaseIsNeverTouched(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, b := newClient(t, memstore.New(), withoutLookups), newBank()
@@ -89,7 +89,7 @@ func TestOPS11_ALiveLeaseIsNeverTouched(t *testing.T) {
 	})
 }
 
-func TestOPS11_SettingsThatCannotBeRight(t *testing.T) {
+func TestSettingsThatCannotBeRight(t *testing.T) {
 	t.Parallel()
 	client := newClient(t, memstore.New(), withoutLookups)
 	by := lookupRecovery(newBank().lookup)
@@ -133,7 +133,7 @@ func with(f func(*config)) config {
 // After an outage: 500 runs whose leases have ended, 300 of them paid, and one lookup that hangs.
 // Reported elsewhere: after an outage, unsafe work was retried until it succeeded.
 // https://techecho.bigdataflowing.com/en/item/6415220
-func TestOPS12_AfterAnOutage(t *testing.T) {
+func TestAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, b := newClient(t, memstore.New(), withoutLookups), newBank()

@@ -160,7 +160,7 @@ func TestAResolutionIsNotLost(t *testing.T) {
 }
 
 // What a stop kept from being read is nobody's to leave to operators: the next pass looks at it.
-func TestOPS12_WhatAStopInterruptedIsLookedAtByTheNextPass(t *testing.T) {
+func TestWhatAStopInterruptedIsLookedAtByTheNextPass(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store, b := &counted{Store: memstore.New()}, newBank()

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestSEC04_ForgedMessagesAreNotSent(t *testing.T) {
+func TestForgedMessagesAreNotSent(t *testing.T) {
 	t.Parallel()
 	for name, forge := range map[string]func(m []dedupe.OutboxMessage){
 		"unsealed":      func(m []dedupe.OutboxMessage) { m[1].Encoding = "" },
@@ -43,7 +43,7 @@ func TestSEC04_ForgedMessagesAreNotSent(t *testing.T) {
 	}
 }
 
-func TestSEC04_ForgedResultsAreNotReplayed(t *testing.T) {
+func TestForgedResultsAreNotReplayed(t *testing.T) {
 	t.Parallel()
 	location := map[string]string{"Location": "mallory"}
 	for name, forge := range map[string]func(r *store.Record){
@@ -65,7 +65,7 @@ func TestSEC04_ForgedResultsAreNotReplayed(t *testing.T) {
 }
 
 // Kafka tells a nil body (a tombstone) from an empty one.
-func TestSEC04_NilBodiesSurviveSealing(t *testing.T) {
+func TestNilBodiesSurviveSealing(t *testing.T) {
 	t.Parallel()
 	office, client := sealing(t)
 	rec := completing(t, client, dedupe.Result{Headers: map[string]string{"Location": "/1"}},
@@ -83,7 +83,7 @@ func TestSEC04_NilBodiesSurviveSealing(t *testing.T) {
 	}
 }
 
-func TestSEC04_OlderRecordsNeedAcceptUnsealed(t *testing.T) {
+func TestOlderRecordsNeedAcceptUnsealed(t *testing.T) {
 	t.Parallel()
 	reg, cfg := newMapStore(), dedupe.Config{Results: newResultStorage(t, results.Config{})}
 	rec := completing(t, newClient(t, reg, dedupe.AtLeastOnce(), cfg), dedupe.Result{Body: make([]byte, 5000)})

@@ -287,7 +287,7 @@ func TestSealedNeedsItsCodec(t *testing.T) {
 
 // A result says itself what its duplicates get, and when it stops being true; the operation is recognized as completed
 // all the same.
-func TestLIF22_ReplayPolicies(t *testing.T) {
+func TestReplayPolicies(t *testing.T) {
 	t.Parallel()
 	fresh := func(_ context.Context, key dedupe.Key) (dedupe.Result, error) {
 		return dedupe.Result{Status: 201, Body: []byte("anew for " + key.ID)}, nil

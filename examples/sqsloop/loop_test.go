@@ -22,7 +22,7 @@ const (
 // elapse lets the fake time of the synctest bubble pass while the loop stands still.
 func elapse(d time.Duration) { <-time.After(d) }
 
-func TestUSR24_LoopPaysOnce(t *testing.T) {
+func TestLoopPaysOnce(t *testing.T) {
 	onBothQueues(t, func(t *testing.T, h *harness) {
 		h.server.Inject(awstest.DropRequest("ReceiveMessage").Once())
 		h.server.Inject(awstest.DropRequest("DeleteMessage").Once())
@@ -35,7 +35,7 @@ func TestUSR24_LoopPaysOnce(t *testing.T) {
 	})
 }
 
-func TestUSR24_LoopDeadLettersWhatCannotRun(t *testing.T) {
+func TestLoopDeadLettersWhatCannotRun(t *testing.T) {
 	onBothQueues(t, func(t *testing.T, h *harness) {
 		h.failure = dedupe.Permanent(errors.New("declined"))
 		h.send("k", body)
@@ -56,7 +56,7 @@ func TestUSR24_LoopDeadLettersWhatCannotRun(t *testing.T) {
 	})
 }
 
-func TestUSR24_LoopWaitsForTheProvider(t *testing.T) {
+func TestLoopWaitsForTheProvider(t *testing.T) {
 	onBothQueues(t, func(t *testing.T, h *harness) {
 		h.failure = dedupe.RetryAfter(dedupe.NotCommitted(errors.New("busy")), day)
 		h.send("k", body)
@@ -94,7 +94,7 @@ func TestLoopOutlastsAPlainLoopWithFiveReceives(t *testing.T) {
 	}
 }
 
-func TestUSR24_LoopNeverRepeatsAnUnknownRefund(t *testing.T) {
+func TestLoopNeverRepeatsAnUnknownRefund(t *testing.T) {
 	onBothQueues(t, func(t *testing.T, h *harness) {
 		h.failure = errors.New("timeout")
 		h.send("k", body)
@@ -118,7 +118,7 @@ func TestUSR24_LoopNeverRepeatsAnUnknownRefund(t *testing.T) {
 	})
 }
 
-func TestUSR24_LoopFinishesItsRefundAtShutdown(t *testing.T) {
+func TestLoopFinishesItsRefundAtShutdown(t *testing.T) {
 	onBothQueues(t, func(t *testing.T, h *harness) {
 		h.send("k", body)
 		h.work(time.Second)
@@ -126,7 +126,7 @@ func TestUSR24_LoopFinishesItsRefundAtShutdown(t *testing.T) {
 	})
 }
 
-func TestUSR24_ConsumerWithANewFieldTakesOverFromTheLoop(t *testing.T) {
+func TestConsumerWithANewFieldTakesOverFromTheLoop(t *testing.T) {
 	type wider struct{ Charge, Reason string }
 	onBothQueues(t, func(t *testing.T, h *harness) {
 		h.send("paid", body)

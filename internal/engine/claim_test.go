@@ -66,7 +66,7 @@ func TestCallsPerClaim(t *testing.T) {
 	})
 }
 
-func TestDDB01_OwnWriteIsNoRival(t *testing.T) {
+func TestOwnWriteIsNoRival(t *testing.T) {
 	t.Parallel()
 	for name, faults := range map[string][]fault{
 		"the engine repeats":      {loseResponse},

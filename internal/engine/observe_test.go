@@ -110,7 +110,7 @@ func (m *misconfigured) CompareAndSwap(
 
 // A configuration error needs attention, so a claim is not retried.
 // An outcome is retried slowly until the configuration is fixed.
-func TestDDB13_MisconfigurationIsNotRepeatedAtOnce(t *testing.T) {
+func TestMisconfigurationIsNotRepeatedAtOnce(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, _ *dedupe.Client) {
 		m := &misconfigured{faultyStore: ln}

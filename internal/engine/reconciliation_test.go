@@ -89,7 +89,7 @@ func correction(body string) rules.OperatorOverride {
 	return rules.OperatorOverride{Action: rules.ActionCorrectResult, Operator: "ann", Reason: "typo", Result: res}
 }
 
-func TestUSR20_ACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
+func TestACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
 	t.Parallel()
 	_, client := sealing(t)
 	first := completing(t, client, dedupe.Result{Body: []byte("wrong")}, sendingTo(t, "mails"))
@@ -114,7 +114,7 @@ func TestUSR20_ACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
 	}
 }
 
-func TestUSR20_HarmfulCorrectionsAreRejected(t *testing.T) {
+func TestHarmfulCorrectionsAreRejected(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		codec  results.Codec

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestKEY06_TenantsDoNotMeet(t *testing.T) {
+func TestTenantsDoNotMeet(t *testing.T) {
 	t.Parallel()
 	mapStore := newMapStore()
 	client := newClient(t, mapStore, dedupetest.RecoveryWithoutLookups(), dedupe.Config{})
@@ -33,7 +33,7 @@ func TestKEY06_TenantsDoNotMeet(t *testing.T) {
 	}
 }
 
-func TestKEY08_OneEventForSeveralOperations(t *testing.T) {
+func TestOneEventForSeveralOperations(t *testing.T) {
 	t.Parallel()
 	client := newClient(t, newMapStore(), dedupetest.RecoveryWithoutLookups(), dedupe.Config{})
 	charge, mail := key, key
@@ -46,7 +46,7 @@ func TestKEY08_OneEventForSeveralOperations(t *testing.T) {
 }
 
 // Another delivery of one intent carries the same key; what else differs about the message does not count.
-func TestKEY14_RepublishedIntentIsADuplicate(t *testing.T) {
+func TestRepublishedIntentIsADuplicate(t *testing.T) {
 	t.Parallel()
 	client := newClient(t, newMapStore(), dedupetest.RecoveryWithoutLookups(), dedupe.Config{})
 	finish(t, client, key, bodyA)
@@ -59,7 +59,7 @@ func TestKEY14_RepublishedIntentIsADuplicate(t *testing.T) {
 	}
 }
 
-func TestFPR16_VolatileFieldsDoNotCount(t *testing.T) {
+func TestVolatileFieldsDoNotCount(t *testing.T) {
 	t.Parallel()
 	first := `{"amount":1,"sent_at":"10:00","items":[{"id":1,"updated":1}]}`
 	again := `{"amount":1,"sent_at":"10:05","items":[{"id":1,"updated":2}]}`
@@ -78,7 +78,7 @@ func TestFPR16_VolatileFieldsDoNotCount(t *testing.T) {
 
 // Reported elsewhere: hashing the envelope's id made retries fail.
 // https://github.com/Universal-Commerce-Protocol/ucp/pull/782
-func TestFPR17_OnlyThePayloadCounts(t *testing.T) {
+func TestOnlyThePayloadCounts(t *testing.T) {
 	t.Parallel()
 	client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), dedupe.Config{
 		Fingerprint: fingerprint.Config{Select: "/payload"},
@@ -93,7 +93,7 @@ func TestFPR17_OnlyThePayloadCounts(t *testing.T) {
 }
 
 // A corrected request under the same key is rejected loudly, and there is a way forward, once.
-func TestFPR19_CorrectedRequestHasAWayIn(t *testing.T) {
+func TestCorrectedRequestHasAWayIn(t *testing.T) {
 	t.Parallel()
 	client := newClient(t, newMapStore(), dedupetest.RecoveryWithoutLookups(), dedupe.Config{})
 	inHandler(t, client, func(context.Context, *dedupe.Operation) error {

@@ -35,7 +35,7 @@ func attemptWith(
 	return downstream, s
 }
 
-func TestUSR15_OverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
+func TestOverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
 	t.Parallel()
 	no := errors.New("no")
 	for name, c := range map[string]struct {
@@ -71,7 +71,7 @@ func TestUSR15_OverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
 	}
 }
 
-func TestUSR15_RetryWithNewKey(t *testing.T) {
+func TestRetryWithNewKey(t *testing.T) {
 	t.Parallel()
 	no := errors.New("no")
 	stored := dedupe.RetryWithNewKey(no)
@@ -99,7 +99,7 @@ func TestUSR15_RetryWithNewKey(t *testing.T) {
 }
 
 // The first step took effect and the second was rejected. New keys would repeat the first.
-func TestUSR15_KeysStayAfterAPartialEffect(t *testing.T) {
+func TestKeysStayAfterAPartialEffect(t *testing.T) {
 	t.Parallel()
 	no := errors.New("no")
 	for _, herr := range []error{dedupe.Permanent(no), dedupe.NotCommitted(no)} {

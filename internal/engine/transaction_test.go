@@ -463,7 +463,7 @@ func (tx *openTx) CompareAndSwap(
 
 func (tx *openTx) Discard(context.Context) { tx.calls += "discard" }
 
-func TestUSR25_EveryEndOfARunDiscardsTheTransactionOnce(t *testing.T) {
+func TestEveryEndOfARunDiscardsTheTransactionOnce(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		then                func()

@@ -13,7 +13,7 @@ import (
 
 // Reported elsewhere: field order changed the hash.
 // https://github.com/aws-powertools/powertools-lambda-python/issues/638
-func TestFPR01_MemberOrder(t *testing.T) {
+func TestMemberOrder(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	wantEqual(t, d,
@@ -25,7 +25,7 @@ func TestFPR01_MemberOrder(t *testing.T) {
 }
 
 // Reported elsewhere: integers above 2^53 collided. https://github.com/cyberphone/json-canonicalization/issues/20
-func TestFPR03_IntegersBeyondFloat64(t *testing.T) {
+func TestIntegersBeyondFloat64(t *testing.T) {
 	t.Parallel()
 	wantDistinct(t, newDigester(t, fingerprint.Config{}),
 		"9007199254740992", "9007199254740993",
@@ -37,7 +37,7 @@ func TestFPR03_IntegersBeyondFloat64(t *testing.T) {
 }
 
 // Reported elsewhere: 1, 1.0 and 1e0 were three requests. https://github.com/circe/circe/issues/187
-func TestFPR04_SpellingsOfOneNumber(t *testing.T) {
+func TestSpellingsOfOneNumber(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	rows := [][]string{
@@ -61,7 +61,7 @@ func TestFPR04_SpellingsOfOneNumber(t *testing.T) {
 	wantDistinct(t, d, first...)
 }
 
-func TestFPR04_HugeExponentsCostNothing(t *testing.T) {
+func TestHugeExponentsCostNothing(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	wantRejected(t, d, "1e1001", "1e-1001", "1e999999999", "-1e-999999999", "1e99999999999999999999999999",
@@ -73,7 +73,7 @@ func TestFPR04_HugeExponentsCostNothing(t *testing.T) {
 }
 
 // Reported elsewhere: parsers disagreed about a repeated field. https://github.com/golang/go/issues/48298
-func TestFPR06_DuplicateMembers(t *testing.T) {
+func TestDuplicateMembers(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	wantRejected(t, d,
@@ -96,7 +96,7 @@ func TestFPR06_DuplicateMembers(t *testing.T) {
 }
 
 // Reported elsewhere: replacing invalid UTF-8 made different bodies collide. https://github.com/golang/go/issues/58511
-func TestFPR08_InvalidUTF8(t *testing.T) {
+func TestInvalidUTF8(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	wantRejected(t, d,
@@ -110,7 +110,7 @@ func TestFPR08_InvalidUTF8(t *testing.T) {
 
 // Reported elsewhere: Unicode normalization made different strings collide.
 // https://github.com/agentrust-io/agent-manifest/pull/404
-func TestFPR10_NoUnicodeNormalisation(t *testing.T) {
+func TestNoUnicodeNormalisation(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	const composed, decomposed = "\u00e9", "e\u0301"
@@ -124,7 +124,7 @@ func TestFPR10_NoUnicodeNormalisation(t *testing.T) {
 }
 
 // Reported elsewhere: Go's escaping of <, > and & changed the hash. https://github.com/elastic/cloud-on-k8s/pull/3977
-func TestFPR11_EscapedAndLiteralSpellings(t *testing.T) {
+func TestEscapedAndLiteralSpellings(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	wantEqual(t, d, `{"a<b>":"<&>"}`, `{"a\u003cb\u003E":"\u003c\u0026\u003e"}`)
@@ -138,7 +138,7 @@ func TestFPR11_EscapedAndLiteralSpellings(t *testing.T) {
 	// Reference digests made outside of Go are in TestVectors.
 }
 
-func TestFPR13_OtherPayloadInAnyProcess(t *testing.T) {
+func TestOtherPayloadInAnyProcess(t *testing.T) {
 	t.Parallel()
 	first := newDigester(t, fingerprint.Config{Version: "1"})
 	stored := digest(t, first, `{"amount":100}`)
@@ -151,7 +151,7 @@ func TestFPR13_OtherPayloadInAnyProcess(t *testing.T) {
 	}
 }
 
-func TestFPR16_VolatileMembers(t *testing.T) {
+func TestVolatileMembers(t *testing.T) {
 	t.Parallel()
 	const (
 		first = `{"id":1,"sent_at":"10:00","trace":{"id":"a","flags":1},"items":[{"sku":"x","updated":1},` +
@@ -174,7 +174,7 @@ func TestFPR16_VolatileMembers(t *testing.T) {
 	)
 }
 
-func TestFPR16_EverythingLeftOut(t *testing.T) {
+func TestEverythingLeftOut(t *testing.T) {
 	t.Parallel()
 	for _, pointer := range []string{"", "/*"} {
 		if _, err := payloadhash.New(fingerprint.Config{Volatile: []string{pointer}}); err == nil {
@@ -187,7 +187,7 @@ func TestFPR16_EverythingLeftOut(t *testing.T) {
 	wantDistinct(t, d, `{}`, `[]`, `0`, `{"a":1,"list":[]}`, `{"a":1,"b":null}`, `{"items":[{}]}`)
 }
 
-func TestFPR17_SelectedPartOfAnEnvelope(t *testing.T) {
+func TestSelectedPartOfAnEnvelope(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{Select: "/data/refund"})
 	wantEqual(t, d,
@@ -214,7 +214,7 @@ func TestFPR17_SelectedPartOfAnEnvelope(t *testing.T) {
 	wantRejected(t, element, `{"records":[]}`, `{"records":[2,{"body":1}]}`)
 }
 
-func TestFPR19_CorrectedPayloadIsAnotherRequest(t *testing.T) {
+func TestCorrectedPayloadIsAnotherRequest(t *testing.T) {
 	t.Parallel()
 	wantDistinct(t, newDigester(t, fingerprint.Config{}),
 		`{"iban":"DE00","amount":5}`, `{"iban":"DE01","amount":5}`,
@@ -222,7 +222,7 @@ func TestFPR19_CorrectedPayloadIsAnotherRequest(t *testing.T) {
 }
 
 // Reported elsewhere: data after the first JSON value was ignored. https://github.com/soulteary/ssh-config/pull/70
-func TestFPR20_TrailingDataAndOtherFormats(t *testing.T) {
+func TestTrailingDataAndOtherFormats(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	notJSON := []string{
@@ -235,7 +235,7 @@ func TestFPR20_TrailingDataAndOtherFormats(t *testing.T) {
 	wantDistinctBodies(t, d, append(notJSON, `{"a":1}`, "")...)
 }
 
-func TestKAF10_NilEmptyAndNull(t *testing.T) {
+func TestNilEmptyAndNull(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	seen := map[string]bool{}
@@ -267,7 +267,7 @@ func TestIgnoredPartMayHoldNamesThatDifferInCase(t *testing.T) {
 	}
 }
 
-func TestUSR12_NamesThatDifferOnlyInCaseAreRejected(t *testing.T) {
+func TestNamesThatDifferOnlyInCaseAreRejected(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{Volatile: []string{"/at"}})
 	for body, want := range map[string]error{

@@ -246,7 +246,7 @@ func TestOutboxMessagesCarryTheTrace(t *testing.T) {
 	})
 }
 
-func TestUSR17_SpanOfAReplayedFailure(t *testing.T) {
+func TestSpanOfAReplayedFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, telemetry.Config{})
 		for range 2 {
@@ -277,7 +277,7 @@ func (s *loggingSender) Describe() store.SenderCapabilities {
 	}
 }
 
-func TestUSR23_TracedSenderInheritsTheLoggerAndIsChecked(t *testing.T) {
+func TestTracedSenderInheritsTheLoggerAndIsChecked(t *testing.T) {
 	t.Parallel()
 	tel, err := telemetry.New(telemetry.Config{System: telemetry.SQS})
 	if err != nil {

@@ -43,7 +43,7 @@ func reasons(codes ...string) string {
 
 // The report's five lists, the record's own reason first, and others that could be confused with them.
 // Reported elsewhere: all cancelled transactions were treated alike. https://github.com/eng-floe/floecat/pull/257
-func TestDDB13_EveryReasonIsToldApart(t *testing.T) {
+func TestEveryReasonIsToldApart(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		codes    []string
@@ -160,7 +160,7 @@ func TestDDB13_EveryReasonIsToldApart(t *testing.T) {
 }
 
 // A transaction that met another one goes through a moment later.
-func TestDDB13_TransactionsThatMeetAreTriedAgainSoon(t *testing.T) {
+func TestTransactionsThatMeetAreTriedAgainSoon(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		_, next, expect := r.claimed(t, "completed")
 		body := reasons("TransactionConflict", "None")
@@ -178,7 +178,7 @@ func TestDDB13_TransactionsThatMeetAreTriedAgainSoon(t *testing.T) {
 }
 
 // Waiting for another transaction ends with the caller.
-func TestDDB13_TriesEndWithTheContext(t *testing.T) {
+func TestTriesEndWithTheContext(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		_, next, expect := r.claimed(t, "completed")
 		body := reasons("TransactionConflict", "None")
@@ -194,7 +194,7 @@ func TestDDB13_TriesEndWithTheContext(t *testing.T) {
 }
 
 // Servers that say less than DynamoDB: the record says what happened.
-func TestDDB13_CancellationWithoutReasonsIsDecidedByTheRecord(t *testing.T) {
+func TestCancellationWithoutReasonsIsDecidedByTheRecord(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		claim, next, expect := r.claimed(t, "completed")
 		s, _ := r.responds(t, "TransactWriteItems", reasons(), reasons("None", "None"), reasons())
@@ -215,7 +215,7 @@ func TestDDB13_CancellationWithoutReasonsIsDecidedByTheRecord(t *testing.T) {
 }
 
 // What another write's rejection means cannot be told without the record.
-func TestDDB13_RejectionIsOpenWhileTheRecordCannotBeRead(t *testing.T) {
+func TestRejectionIsOpenWhileTheRecordCannotBeRead(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		_, next, expect := r.claimed(t, "completed")
 		s, _ := r.responds(t, "TransactWriteItems", reasons("None", "ConditionalCheckFailed"))
@@ -228,7 +228,7 @@ func TestDDB13_RejectionIsOpenWhileTheRecordCannotBeRead(t *testing.T) {
 }
 
 // A claim under each error that a single write can get: none is taken for a duplicate, and nothing runs.
-func TestDDB13_ErrorsOfASingleWriteAreNoConflict(t *testing.T) {
+func TestErrorsOfASingleWriteAreNoConflict(t *testing.T) {
 	t.Parallel()
 	for code, c := range map[string]struct {
 		message string
@@ -283,7 +283,7 @@ func TestDDB13_ErrorsOfASingleWriteAreNoConflict(t *testing.T) {
 }
 
 // A claim that meets a transaction, as a duplicate's does while the completion is written, waits for it.
-func TestDDB13_AWriteThatMeetsATransactionIsTriedAgain(t *testing.T) {
+func TestAWriteThatMeetsATransactionIsTriedAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		body := `{"__type":"com.amazonaws.dynamodb.v20120810#TransactionConflictException","message":"Transaction is ` +
 			`ongoing for the item"}`
@@ -302,7 +302,7 @@ func TestDDB13_AWriteThatMeetsATransactionIsTriedAgain(t *testing.T) {
 
 // The first try landed and its response was lost; what rejects the repeat is its own effect, and nothing is said of the
 // record's entry.
-func TestDDB13_RejectionByItsOwnEffectIsSuccess(t *testing.T) {
+func TestRejectionByItsOwnEffectIsSuccess(t *testing.T) {
 	t.Parallel()
 	for _, own := range []string{"None", "TransactionConflict", "ThrottlingError"} {
 		t.Run(own, func(t *testing.T) {
@@ -325,7 +325,7 @@ func TestDDB13_RejectionByItsOwnEffectIsSuccess(t *testing.T) {
 
 // Should DynamoDB count otherwise than item.go: the record's own size is for the client to fix, another write's for
 // its author.
-func TestDDB13_SizeOfTheRecordIsToldFromThatOfOthers(t *testing.T) {
+func TestSizeOfTheRecordIsToldFromThatOfOthers(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		at int
@@ -357,7 +357,7 @@ func TestDDB13_SizeOfTheRecordIsToldFromThatOfOthers(t *testing.T) {
 
 // A write that can never be accepted ends the completion as rejected, and does not hold the lease until somebody fixes
 // it.
-func TestDDB13_MalformedWriteIsRejected(t *testing.T) {
+func TestMalformedWriteIsRejected(t *testing.T) {
 	t.Parallel()
 	for name, w := range map[string]types.TransactWriteItem{
 		"no table": {Put: &types.Put{Item: map[string]types.AttributeValue{}}},

@@ -140,7 +140,7 @@ func TestListedRecordsSpreadOverAllShards(t *testing.T) {
 	}
 }
 
-func TestDDB05_ExpiryIsANumberOfWholeSeconds(t *testing.T) {
+func TestExpiryIsANumberOfWholeSeconds(t *testing.T) {
 	t.Parallel()
 	rec := samples()["completed"]
 	rec.ExpiresAt = noon // not whole: never earlier than asked for
@@ -172,10 +172,10 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 		value     types.AttributeValue // nil: the attribute is missing
 		blamed    string
 	}{
-		"DDB05 milliseconds":   {"expires_at", number("1796126400123"), "expires_at"},
-		"DDB05 a fraction":     {"expires_at", number("1796126400.5"), "expires_at"},
-		"DDB05 text":           {"expires_at", text("1796126400"), "expires_at"},
-		"DDB05 negative":       {"expires_at", number("-5"), "expires_at"},
+		"milliseconds":         {"expires_at", number("1796126400123"), "expires_at"},
+		"a fraction":           {"expires_at", number("1796126400.5"), "expires_at"},
+		"text":                 {"expires_at", text("1796126400"), "expires_at"},
+		"negative":             {"expires_at", number("-5"), "expires_at"},
 		"no schema":            {"co_schema", nil, "co_schema"},
 		"schema as text":       {"co_schema", text("1"), "co_schema"},
 		"unknown state":        {"co_state", text("sleeping"), "co_state"},
@@ -302,7 +302,7 @@ func TestSizesFollowTheDocumentedRules(t *testing.T) {
 	}
 }
 
-func TestDDB12_SizeIsCheckedBeforeTheWriteWithAllMetadata(t *testing.T) {
+func TestSizeIsCheckedBeforeTheWriteWithAllMetadata(t *testing.T) {
 	t.Parallel()
 	rec := samples()["completed"]
 	rec.Key.ID = strings.Repeat("k", 255)

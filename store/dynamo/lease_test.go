@@ -115,7 +115,7 @@ func effectByLostOwner(o dedupe.Transition) bool {
 // second.
 // Reported elsewhere: a worker with a fast clock took over a healthy lease.
 // https://github.com/johanhaleby/occurrent/issues/659
-func TestDDB07_AFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
+func TestAFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		margin   time.Duration
@@ -189,7 +189,7 @@ func contend(t *testing.T, holder, contender *dedupe.Client) (taken bool) {
 // The holder is killed; each claim after that is the first thing that a new process does.
 // Reported elsewhere: each new process watched a dead lock for a whole lease.
 // https://github.com/cirello-io/dynamolock/issues/778
-func TestDDB08_ANewProcessDecidesFromTheStoredTimes(t *testing.T) {
+func TestANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		recovery dedupe.Recovery
@@ -242,7 +242,7 @@ func ofRenewals(c awstest.Call) bool {
 }
 
 // Reported elsewhere: a heartbeat that failed once was never sent again. https://github.com/apache/iceberg/pull/2034
-func TestDDB10_RenewalsGoOnAfterErrors(t *testing.T) {
+func TestRenewalsGoOnAfterErrors(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h, told, runs, second := newHarness(t), &tally{}, 0, 0

@@ -213,7 +213,7 @@ func TestBadSettingsAreRejectedTogether(t *testing.T) {
 	}
 }
 
-func TestDDB22_MissingTableMidRunIsSaidAndOver(t *testing.T) {
+func TestMissingTableMidRunIsSaidAndOver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -263,8 +263,8 @@ func TestCheckNeedsNoPermissionToDescribe(t *testing.T) {
 	})
 }
 
-// Credentials that may do nothing are told at the start (DDB-22), not when the first message comes.
-func TestDDB22_CheckFailsFastOnCredentialsThatMayDoNothing(t *testing.T) {
+// Credentials that may do nothing are told at the start, not when the first message comes.
+func TestCheckFailsFastOnCredentialsThatMayDoNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)

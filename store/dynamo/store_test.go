@@ -107,7 +107,7 @@ func TestTableUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the 
 	}
 }
 
-func TestDDB22_OpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets the environment
+func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets the environment
 	server := awstest.New()
 	table{key: "co_key"}.make(t, clientOf(server), "wrong")
 	denied := awstest.New()

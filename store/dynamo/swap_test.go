@@ -31,7 +31,7 @@ import (
 )
 
 // The same below the client: the store reports the conflict as it is, and only once it is known what is stored.
-func TestDDB01_TheStoreShowsTheCallerItsOwnRevision(t *testing.T) {
+func TestTheStoreShowsTheCallerItsOwnRevision(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -45,7 +45,7 @@ func TestDDB01_TheStoreShowsTheCallerItsOwnRevision(t *testing.T) {
 }
 
 // Reported elsewhere: an expiry in milliseconds lay 50,000 years ahead. https://github.com/gchq/sleeper/issues/450
-func TestDDB05_StoredExpiryIsTheWindowInSeconds(t *testing.T) {
+func TestStoredExpiryIsTheWindowInSeconds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -68,7 +68,7 @@ func TestDDB05_StoredExpiryIsTheWindowInSeconds(t *testing.T) {
 
 // Reported elsewhere: an eventually consistent read missed a new record.
 // https://github.com/govuk-one-login/authentication-api/pull/5565
-func TestDDB17_StaleReadsNeverHideTheWinner(t *testing.T) {
+func TestStaleReadsNeverHideTheWinner(t *testing.T) {
 	t.Parallel()
 	for name, brings := range map[string]bool{"the rejection brings the item": true, "it does not": false} {
 		t.Run(name, func(t *testing.T) {
@@ -95,7 +95,7 @@ func TestDDB17_StaleReadsNeverHideTheWinner(t *testing.T) {
 	}
 }
 
-func TestDDB19_ThrottledOperationsAreAllDoneOnce(t *testing.T) {
+func TestThrottledOperationsAreAllDoneOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -154,7 +154,7 @@ func TestDDB19_ThrottledOperationsAreAllDoneOnce(t *testing.T) {
 }
 
 // One worker, one process: only the token tells a stalled attempt from its own successor.
-func TestDDB20_StalledAttemptIsRejectedByItsSuccessor(t *testing.T) {
+func TestStalledAttemptIsRejectedByItsSuccessor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)

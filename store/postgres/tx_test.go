@@ -27,7 +27,7 @@ import (
 
 func twoConnections(cfg *pgxpool.Config) { cfg.MaxConns = 2 }
 
-func TestUSR25_FailedHandlerLeavesNoTransactionOpen(t *testing.T) {
+func TestFailedHandlerLeavesNoTransactionOpen(t *testing.T) {
 	t.Parallel()
 	onBothDrivers(t, func(t *testing.T, book booker) {
 		b := newBank(t, twoConnections)

@@ -233,7 +233,7 @@ func TestNewNamesAllProblems(t *testing.T) {
 	}
 }
 
-func TestSEC08_EveryCallNamesTheBucketsOwner(t *testing.T) {
+func TestEveryCallNamesTheBucketsOwner(t *testing.T) {
 	t.Parallel()
 	const owner = "123456789012"
 	b, s := double(t, s3blob.Config{Owner: owner})

@@ -64,11 +64,11 @@ func (r *resolutions) of(id string) int {
 	return r.by[id]
 }
 
-// LIF-04: crash points before and after the effect leave the same record. Two workers, each with a reconciler, meet
+// Crash points before and after the effect leave the same record. Two workers, each with a reconciler, meet
 // them at once, and later again.
 // Reported elsewhere: crashes before and after the effect left the same record.
 // https://github.com/zenml-io/zenml/issues/5255
-func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
+func TestCrashPointsInTheCloud(t *testing.T) {
 	for _, voids := range []bool{false, true} {
 		t.Run(fmt.Sprintf("voids %v", voids), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {

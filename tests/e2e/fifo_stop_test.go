@@ -16,9 +16,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// LIF-10: a long poll returns ten messages 200 ms after the stop began. They go back at once, in order and
+// A long poll returns ten messages 200 ms after the stop began. They go back at once, in order and
 // without a record.
-func TestLIF10_FIFOPollReturnsAfterTheStop(t *testing.T) {
+func TestFIFOPollReturnsAfterTheStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		h.cloud = newCloud(t, awstest.New(), "work")
@@ -54,9 +54,9 @@ func TestLIF10_FIFOPollReturnsAfterTheStop(t *testing.T) {
 	})
 }
 
-// LIF-11: with a grace shorter than the handler, its context ends, the claim is given back by the mode, and the message
+// With a grace shorter than the handler, its context ends, the claim is given back by the mode, and the message
 // goes back at once: another worker has it within seconds, and what is behind it comes after it.
-func TestLIF11_FIFOStopWithoutTimeToFinish(t *testing.T) {
+func TestFIFOStopWithoutTimeToFinish(t *testing.T) {
 	for _, c := range []struct {
 		mode  store.RecoveryMode
 		state store.State

@@ -81,9 +81,9 @@ func (c *cloud) extensionsFail() (remove func()) {
 	return c.server.Inject(f)
 }
 
-// SQS-08: the handler ends a second after the visibility did, and the FIFO queue rejects the delete. The record was
+// The handler ends a second after the visibility did, and the FIFO queue rejects the delete. The record was
 // completed before: a failed ack, no failed handler. No attempt is burned, and the redelivery is replayed.
-func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
+func TestFIFODeleteByAnExpiredHandle(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, r *harness) {
 		remove := r.cloud.extensionsFail()
 		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -120,11 +120,11 @@ func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 	})
 }
 
-// SQS-11: a job of seven minutes whose key is sent again after six, when the queue no longer recognizes even the same
+// A job of seven minutes whose key is sent again after six, when the queue no longer recognizes even the same
 // deduplication id. Two workers; the key alone keeps the second from running.
 // Reported elsewhere: a seven-minute job outlasted FIFO's five-minute deduplication.
 // https://github.com/aws-powertools/powertools-lambda-python/issues/2023
-func TestSQS11_FIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
+func TestFIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for name, second := range map[string]struct{ group, id string }{
 		"same group, same id":   {"a", "id"},
@@ -167,11 +167,11 @@ func TestSQS11_FIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 	}
 }
 
-// SQS-12: a head that fails permanently stands in the way of its own group only, for as long as its attempts last, and
+// A head that fails permanently stands in the way of its own group only, for as long as its attempts last, and
 // that shows.
 // Reported elsewhere: a poison message blocked its FIFO group for 90 minutes.
 // https://github.com/RobotLocomotion/drake/issues/11192
-func TestSQS12_FIFOPoisonStopsItsGroupForABoundedTime(t *testing.T) {
+func TestFIFOPoisonStopsItsGroupForABoundedTime(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, r *harness) {
 		r.Config.Dedupe.MaxAttempts, r.Config.Backoff, r.Config.MaxBackoff = 3, 20*time.Second, 20*time.Second
 		var failed time.Time
@@ -215,10 +215,10 @@ func TestSQS12_FIFOPoisonStopsItsGroupForABoundedTime(t *testing.T) {
 	})
 }
 
-// SQS-21: one batch; what is behind the failed message of its group goes back, the other group goes on.
+// One batch; what is behind the failed message of its group goes back, the other group goes on.
 // Reported elsewhere: messages overtook a failed one in their FIFO group.
 // https://github.com/aws-powertools/powertools-lambda-java/issues/1140
-func TestSQS21_FIFOBatchStopsTheFailedGroupOnly(t *testing.T) {
+func TestFIFOBatchStopsTheFailedGroupOnly(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 4
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -285,9 +285,9 @@ func TestFIFOOutcomeIsRecordedBeforeTheNextStarts(t *testing.T) {
 	})
 }
 
-// SQS-24: a retry in five minutes on a visibility of a minute. The queue waits, not the worker: no slot and no memory
+// A retry in five minutes on a visibility of a minute. The queue waits, not the worker: no slot and no memory
 // is held.
-func TestSQS24_FIFODelayIsTheQueues(t *testing.T) {
+func TestFIFODelayIsTheQueues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHarness(t)
 		r.cloud = newCloud(t, awstest.New(), "work")

@@ -55,11 +55,11 @@ func TestHandlerOfThirteenHours(t *testing.T) {
 	})
 }
 
-// SQS-24 on a standard queue: the queue waits for the next attempt, not the worker, which holds nothing meanwhile and
+// On a standard queue: the queue waits for the next attempt, not the worker, which holds nothing meanwhile and
 // runs others. It waits for twelve hours at most: a longer delay ends then, and the attempt is made early.
 // Reported elsewhere: a retry waited in memory past the visibility timeout.
 // https://github.com/celery/celery/issues/4766
-func TestSQS24_DelayIsTheQueuesAndHasAnEnd(t *testing.T) {
+func TestDelayIsTheQueuesAndHasAnEnd(t *testing.T) {
 	for asked, want := range map[time.Duration]time.Duration{
 		5 * time.Minute: 5 * time.Minute, 24 * time.Hour: 12 * time.Hour,
 	} {

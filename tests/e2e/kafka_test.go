@@ -99,12 +99,12 @@ func (k *topic) wantCommitted(offset int64) {
 	}
 }
 
-// KAF-01: a partition moves to another worker while its fourth record runs, for longer than the rebalance waits, and
+// A partition moves to another worker while its fourth record runs, for longer than the rebalance waits, and
 // those behind it are done. The last commit's metadata lets the new owner skip those. Without it the new owner gets
 // all from the fourth on again. Either way it runs none of them.
 // Reported elsewhere: after a rebalance, finished records behind a slow one ran again.
 // https://github.com/RTBHOUSE/kafka-workers/issues/19
-func TestKAF01_RebalanceBehindARecordThatRuns(t *testing.T) {
+func TestRebalanceBehindARecordThatRuns(t *testing.T) {
 	t.Run("with metadata", func(t *testing.T) { rebalanceBehindARecord(t, func(*topic) {}, 1) })
 	t.Run("without metadata", func(t *testing.T) { rebalanceBehindARecord(t, (*topic).dropMetadata, 4) })
 }
@@ -157,9 +157,9 @@ func rebalanceBehindARecord(t *testing.T, prepare func(*topic), wantReplayed int
 	})
 }
 
-// KAF-07: the group's offsets are lost, and the window is deliberately shorter than the retention. Records within the
+// The group's offsets are lost, and the window is deliberately shorter than the retention. Records within the
 // window are replayed, and older ones are rejected. None runs again.
-func TestKAF07_ForgottenPositionsAndAShortWindow(t *testing.T) {
+func TestForgottenPositionsAndAShortWindow(t *testing.T) {
 	onTopic(t, func(t *testing.T, h *harness, k *topic) {
 		h.Config.Dedupe.Window, h.Config.AcceptShortWindow = 24*time.Hour, "a test"
 		old := k.fill("old", 20)
@@ -194,9 +194,9 @@ func TestKAF07_ForgottenPositionsAndAShortWindow(t *testing.T) {
 	})
 }
 
-// LIF-04 on Kafka: a worker died before some effects and after others. The bank confirms the paid steps, and the
+// On Kafka: a worker died before some effects and after others. The bank confirms the paid steps, and the
 // rest pay once. Later records with the same Kafka key wait, even across a deployment. Other keys go on.
-func TestLIF04_CrashPointsOverKafka(t *testing.T) {
+func TestCrashPointsOverKafka(t *testing.T) {
 	onTopic(t, func(t *testing.T, h *harness, k *topic) {
 		b := newBank()
 		h.Config.Recovery, h.Handle = b.lookup(maxLatency), b.pay

@@ -87,9 +87,9 @@ func (h *harness) wantLost(id string) {
 	}
 }
 
-// LIF-18 with a reconciler: A is cut off past its lease, the bank has nothing, B runs and completes; then A wakes and
+// With a reconciler: A is cut off past its lease, the bank has nothing, B runs and completes; then A wakes and
 // does its bookkeeping.
-func TestLIF18_StalledWorkerWakesAfterAReconciliation(t *testing.T) {
+func TestStalledWorkerWakesAfterAReconciliation(t *testing.T) {
 	for name, wakes := range wakings() {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
@@ -121,12 +121,12 @@ func TestLIF18_StalledWorkerWakesAfterAReconciliation(t *testing.T) {
 	}
 }
 
-// DDB-20 with a reconciler: a worker's first attempt wakes after the same worker has claimed the operation again. Its
+// With a reconciler: a worker's first attempt wakes after the same worker has claimed the operation again. Its
 // writes are rejected, because its token is stale. The second attempt is unaffected, and the provider is not asked
 // about it.
 // Reported elsewhere: the worker's name served as owner token, so a stalled attempt passed for its successor.
 // https://github.com/aegra/aegra/pull/547
-func TestDDB20_StalledAttemptOfTheSameWorker(t *testing.T) {
+func TestStalledAttemptOfTheSameWorker(t *testing.T) {
 	for name, wakes := range wakings() {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
@@ -172,9 +172,9 @@ func TestDDB20_StalledAttemptOfTheSameWorker(t *testing.T) {
 	}
 }
 
-// OPS-11: handlers run for ten minutes, with a reconciler on that looks at everything all the time. Their leases run,
+// Handlers run for ten minutes, with a reconciler on that looks at everything all the time. Their leases run,
 // so it touches none of them, also where the worker is cut off for as long as its lease allows.
-func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
+func TestHealthyLongJobInTheCloud(t *testing.T) {
 	for _, c := range []struct {
 		mode  store.RecoveryMode
 		pause time.Duration // without a call that gets through, each minute

@@ -21,7 +21,7 @@ import (
 )
 
 // A handler runs for 30 s with a lease of 10 s. The trouble starts at 11 s.
-func TestUSR04_HandlerLearnsWhyItsLeaseEnded(t *testing.T) {
+func TestHandlerLearnsWhyItsLeaseEnded(t *testing.T) {
 	outage := func(d time.Duration) func(*harness) {
 		return func(h *harness) {
 			defer h.cloud.server.Inject(awstest.FailBefore("PutItem",
@@ -62,7 +62,7 @@ func TestUSR04_HandlerLearnsWhyItsLeaseEnded(t *testing.T) {
 }
 
 // Somebody takes the record for a stuck lock and deletes it.
-func TestUSR18_RecordDeletedWhileItRuns(t *testing.T) {
+func TestRecordDeletedWhileItRuns(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Recovery = dedupe.AtMostOnce()
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
@@ -84,7 +84,7 @@ func TestUSR18_RecordDeletedWhileItRuns(t *testing.T) {
 }
 
 // The worker dies between the dead letter and the delete.
-func TestUSR19_OnlyARedriveStartsAnew(t *testing.T) {
+func TestOnlyARedriveStartsAnew(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Dedupe.MaxAttempts = 2
 		h.Handle = workertest.HandlerFailingWith(dedupe.NotCommitted(errPlain))

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestUSR16_AnHourOfOutageCostsNoDeadLetterAndNoAttempt(t *testing.T) {
+func TestAnHourOfOutageCostsNoDeadLetterAndNoAttempt(t *testing.T) {
 	for _, n := range []int{1, 40} {
 		inCloud(t, func(t *testing.T, r *harness) {
 			var log page

@@ -61,10 +61,10 @@ func outcomes() map[string]outcomeCase {
 	}
 }
 
-// LIF-05 on SQS and DynamoDB: if an error leaves the outcome open, the bank is asked. Each due payment is made once.
+// On SQS and DynamoDB: if an error leaves the outcome open, the bank is asked. Each due payment is made once.
 // Reported elsewhere: a timeout was recorded as a failure, and the retry paid twice.
 // https://github.com/aws-samples/sample-agentcore-cloudfront-x402-payments/issues/40
-func TestLIF05_WhatErrorsProveInTheCloud(t *testing.T) {
+func TestWhatErrorsProveInTheCloud(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		b, all := newBank(), outcomes()
 		h.Config.Recovery = b.lookup(10 * time.Minute)

@@ -16,11 +16,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// LIF-07 on queue and table: each is delivered three times. What failed for a moment runs again; what failed
+// On queue and table: each is delivered three times. What failed for a moment runs again; what failed
 // permanently is replayed as failed.
 // Reported elsewhere: a transient failure was replayed for a day.
 // https://github.com/C-Address-Onboarding-Bridge/C-Address-Onboarding-Bridge-Backend/issues/380
-func TestLIF07_TransientAndPermanentInTheCloud(t *testing.T) {
+func TestTransientAndPermanentInTheCloud(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Recovery = dedupetest.RecoveryWithoutLookups()
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -55,7 +55,7 @@ func TestLIF07_TransientAndPermanentInTheCloud(t *testing.T) {
 	})
 }
 
-func TestUSR17_ReplayedFailureSaysSo(t *testing.T) {
+func TestReplayedFailureSaysSo(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Handle = workertest.HandlerFailingWith(dedupe.Permanent(errPlain))
 		defer h.StartWorker().Stop()
@@ -70,11 +70,11 @@ func TestUSR17_ReplayedFailureSaysSo(t *testing.T) {
 	})
 }
 
-// LIF-02: a plain error after a possible effect follows the mode and keeps the record; only "nothing happened" frees
+// A plain error after a possible effect follows the mode and keeps the record; only "nothing happened" frees
 // the claim.
 // Reported elsewhere: any error deleted the claim, so half-finished work ran again.
 // https://github.com/pathosDev/actor-ts/issues/984
-func TestLIF02_PlainErrorAndNotCommitted(t *testing.T) {
+func TestPlainErrorAndNotCommitted(t *testing.T) {
 	for _, c := range []struct {
 		mode  store.RecoveryMode
 		err   error
@@ -109,10 +109,10 @@ func TestLIF02_PlainErrorAndNotCommitted(t *testing.T) {
 	}
 }
 
-// LIF-15 on the real queue: the stack is logged without the payload, and the heartbeat of the message that panics
+// On the real queue: the stack is logged without the payload, and the heartbeat of the message that panics
 // stops.
 // Reported elsewhere: a panic killed the worker, or recurred forever. https://github.com/writer/cerebro/issues/362
-func TestLIF15_CloudPanic(t *testing.T) {
+func TestCloudPanic(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		var log page
 		h.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))

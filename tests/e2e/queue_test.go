@@ -23,10 +23,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// SQS-02: the message comes back while its handler runs, since its visibility is not kept.
+// The message comes back while its handler runs, since its visibility is not kept.
 // Reported elsewhere: a handler outlived the visibility timeout, and a second one started.
 // https://github.com/JasperFx/wolverine/issues/4019
-func TestSQS02_RedeliveryWhileTheHandlerRuns(t *testing.T) {
+func TestRedeliveryWhileTheHandlerRuns(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		var overlaps atomic.Int32
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
@@ -56,11 +56,11 @@ func TestSQS02_RedeliveryWhileTheHandlerRuns(t *testing.T) {
 	})
 }
 
-// SQS-20: a record in progress of a worker that died: while its lease runs the message is put back; then it is run
+// A record in progress of a worker that died: while its lease runs the message is put back; then it is run
 // again, or its outcome is unknown. It is never deleted while its operation is unfinished.
 // Reported elsewhere: a dead worker's pending record made the next worker delete the message.
 // https://github.com/aws-samples/sample-citadel/pull/106
-func TestSQS20_PendingRecordOfADeadWorker(t *testing.T) {
+func TestPendingRecordOfADeadWorker(t *testing.T) {
 	for _, mode := range []store.RecoveryMode{store.Rerun, store.RerunUnlessStarted, store.NoRerun} {
 		t.Run(mode.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
@@ -108,10 +108,10 @@ func die(t *testing.T, h *harness, id string) {
 	}
 }
 
-// SQS-22: the delete fails for long: the outcome was recorded before it, so the redelivery is replayed.
+// The delete fails for long: the outcome was recorded before it, so the redelivery is replayed.
 // Reported elsewhere: success was recorded only after the delete, which failed.
 // https://github.com/suredone/qdone/pull/115
-func TestSQS22_DeleteFails(t *testing.T) {
+func TestDeleteFails(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		remove := h.cloud.server.Inject(awstest.FailBefore("DeleteMessageBatch",
 			http.StatusServiceUnavailable, "ServiceUnavailable"))
@@ -136,7 +136,7 @@ func TestSQS22_DeleteFails(t *testing.T) {
 }
 
 // The response to a delete is lost: deleting again does no harm.
-func TestSQS22_ResponseOfDeleteIsLost(t *testing.T) {
+func TestResponseOfDeleteIsLost(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.server.Inject(awstest.DropResponse("DeleteMessageBatch").Once())
 		h.cloud.keyed("k", `{"amount":1}`)
@@ -146,10 +146,10 @@ func TestSQS22_ResponseOfDeleteIsLost(t *testing.T) {
 	})
 }
 
-// OPS-04: one error each on receive, on heartbeat and on claim, with three workers.
+// One error each on receive, on heartbeat and on claim, with three workers.
 // Reported elsewhere: one rejected credential ended the polling permanently.
 // https://github.com/logstash-plugins/logstash-input-sqs/issues/2
-func TestOPS04_OneErrorOfEachKind(t *testing.T) {
+func TestOneErrorOfEachKind(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *harness) {
 		r.Handle = workertest.SlowHandler(time.Minute)
 		expired := func(op string) {
@@ -180,11 +180,11 @@ func TestOPS04_OneErrorOfEachKind(t *testing.T) {
 	})
 }
 
-// SQS-17: a message with exactly ten attributes whose handler fails permanently is dead-lettered with its key, under
+// A message with exactly ten attributes whose handler fails permanently is dead-lettered with its key, under
 // whatever short names key and tenant are; moved back as it is it runs, with all ten.
 // Reported elsewhere: metadata added an eleventh attribute, which SQS rejected.
 // https://github.com/open-telemetry/opentelemetry-java-instrumentation/issues/13799
-func TestSQS17_TenAttributesThroughAWorker(t *testing.T) {
+func TestTenAttributesThroughAWorker(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Key = consumer.KeyAttribute("K", "O")
 		h.Config.Tenant, h.Config.CreatedAt = consumer.TenantAttribute("T"), consumer.CreatedAtAttribute("C")

@@ -19,11 +19,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// OPS-01: dead letters of each kind are redriven after a fix. Failed attempts run again, completed operations are
+// Dead letters of each kind are redriven after a fix. Failed attempts run again, completed operations are
 // replayed, and unknown ones are reconciled. Nothing is lost or paid twice.
 // Reported elsewhere: a redriven message was taken for a duplicate of its own failure.
 // https://github.com/reddb-io/reddb/issues/1805
-func TestOPS01_RedriveWithAReconciler(t *testing.T) {
+func TestRedriveWithAReconciler(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		b := newBank()
 		h.Config.Recovery, h.Config.Dedupe.MaxAttempts, h.Config.UnknownTimeout = b.lookup(maxLatency), 3, time.Hour
@@ -104,7 +104,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 }
 
 // A redriven message whose outcome is still unknown waits for one more lookup before it is dead-lettered again.
-func TestOPS01_RedriveOfWhatNobodyKnows(t *testing.T) {
+func TestRedriveOfWhatNobodyKnows(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		b := newBank()
 		b.silence("k", true)

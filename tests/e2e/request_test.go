@@ -24,10 +24,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// FPR-13: a fresh process gets the same key with the same request and with another one, in both orders, in every state.
+// A fresh process gets the same key with the same request and with another one, in both orders, in every state.
 // Reported elsewhere: a reused key got another request's result.
 // https://github.com/aws-powertools/powertools-lambda-typescript/issues/1499
-func TestFPR13_KeyReusedForAnotherRequest(t *testing.T) {
+func TestKeyReusedForAnotherRequest(t *testing.T) {
 	same, other := `{"amount":1}`, `{"amount":2}`
 	for _, c := range []struct {
 		name   string
@@ -89,10 +89,10 @@ func TestFPR13_KeyReusedForAnotherRequest(t *testing.T) {
 	}
 }
 
-// FPR-16: fields that change on each retry count as key reuse, unless they are named as volatile.
+// Fields that change on each retry count as key reuse, unless they are named as volatile.
 // Reported elsewhere: a timestamp in the body made each retry a new request.
 // https://github.com/oxen-io/oxen-storage-server/issues/465
-func TestFPR16_VolatileFields(t *testing.T) {
+func TestVolatileFields(t *testing.T) {
 	first := `{"amount":1,"sent_at":"10:00","trace":{"id":"a"},"items":[{"id":1,"updated":1},{"id":2,"updated":2}]}`
 	retry := `{"amount":1,"sent_at":"10:05","trace":{"id":"b"},"items":[{"id":1,"updated":7},{"id":2,"updated":8}]}`
 	changed := `{"amount":1,"sent_at":"10:00","trace":{"id":"a"},"items":[{"id":1,"updated":1},{"id":3,"updated":2}]}`
@@ -128,7 +128,7 @@ func TestFPR16_VolatileFields(t *testing.T) {
 	}
 }
 
-func TestFPR16_ExcludingEverythingIsRejected(t *testing.T) {
+func TestExcludingEverythingIsRejected(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Dedupe.Fingerprint.Volatile = []string{"/amount"}
 		h.cloud.keyed("k", `{"amount":1}`)
@@ -138,11 +138,11 @@ func TestFPR16_ExcludingEverythingIsRejected(t *testing.T) {
 	})
 }
 
-// FPR-19: a corrected message under the same key is rejected loudly. Once the old key is terminated, only the
+// A corrected message under the same key is rejected loudly. Once the old key is terminated, only the
 // correction runs, under a new key.
 // Reported elsewhere: a corrected message with the old key was silently dropped.
 // https://github.com/ChronoAIProject/fkst-packages/issues/383
-func TestFPR19_CorrectedMessage(t *testing.T) {
+func TestCorrectedMessage(t *testing.T) {
 	bad, fixed := `{"amount":0}`, `{"amount":5}`
 	for state, handlerErr := range map[store.State]error{
 		store.StateRetryable: dedupe.NotCommitted(errors.New("no amount")),
@@ -185,10 +185,10 @@ func TestFPR19_CorrectedMessage(t *testing.T) {
 	}
 }
 
-// KEY-01: messages without a usable key are no duplicates of each other: each is rejected by itself.
+// Messages without a usable key are no duplicates of each other: each is rejected by itself.
 // Reported elsewhere: messages without a key shared one record, and got the first one's result.
 // https://github.com/aws-powertools/powertools-lambda-typescript/issues/1501
-func TestKEY01_NoKey(t *testing.T) {
+func TestNoKey(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		for i := range 3 {
 			h.cloud.send(fmt.Sprintf(`{"amount":%d}`, i), nil)
@@ -214,9 +214,9 @@ func TestKEY01_NoKey(t *testing.T) {
 	})
 }
 
-// KEY-02, KEY-04: blank, padded, quoted and dangerous keys never reach the record of the key that they look like.
+// Blank, padded, quoted and dangerous keys never reach the record of the key that they look like.
 // Reported elsewhere: blank and padded keys were accepted. https://github.com/josipmusa/idempotency4j/issues/20
-func TestKEY02_KEY04_MalformedKeys(t *testing.T) {
+func TestMalformedKeys(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		blank := []string{" ", "\t", "\n", "\u00a0", "\u200b"}
 		bad := []string{
@@ -261,9 +261,9 @@ func TestEachVisibleKeyRunsOnceAsItIs(t *testing.T) {
 	})
 }
 
-// KEY-06: tenants never see each other's records; a message without a tenant is rejected.
+// Tenants never see each other's records; a message without a tenant is rejected.
 // Reported elsewhere: one tenant received another's stored result. https://github.com/kortix-ai/suna/pull/5267
-func TestKEY06_Tenants(t *testing.T) {
+func TestTenants(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Tenant = consumer.TenantAttribute("Tenant")
 		var mu sync.Mutex
@@ -299,11 +299,11 @@ func TestKEY06_Tenants(t *testing.T) {
 	})
 }
 
-// KEY-08: one event for two consumers, over two queues and one table: each runs it once, and one's failure does not
+// One event for two consumers, over two queues and one table: each runs it once, and one's failure does not
 // touch the other.
 // Reported elsewhere: an event meant for two consumers ran in only one.
 // https://github.com/tiana-code/fincore-engine/pull/203
-func TestKEY08_OneEventForTwoConsumers(t *testing.T) {
+func TestOneEventForTwoConsumers(t *testing.T) {
 	inCloud(t, func(t *testing.T, charge *harness) {
 		email := newHarness(t)
 		email.Operation = "email"
@@ -327,9 +327,9 @@ func TestKEY08_OneEventForTwoConsumers(t *testing.T) {
 	})
 }
 
-// KEY-14: an intent that is published again has another message id and the same key.
+// An intent that is published again has another message id and the same key.
 // Reported elsewhere: a republished message got a new id and ran again. https://github.com/JasperFx/wolverine/pull/4183
-func TestKEY14_RepublishedIntent(t *testing.T) {
+func TestRepublishedIntent(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		w := h.StartWorker()
 		first := h.cloud.keyed("k", `{"amount":1}`)

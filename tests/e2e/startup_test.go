@@ -26,7 +26,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
-func TestUSR07_OnlyASetupFaultEndsTheStart(t *testing.T) {
+func TestOnlyASetupFaultEndsTheStart(t *testing.T) {
 	for code, want := range map[string]error{
 		"ThrottlingException": nil, "ProvisionedThroughputExceededException": nil, "RequestLimitExceeded": nil,
 		"InternalServerError": nil, "TransactionConflictException": nil,
@@ -65,7 +65,7 @@ func (h *harness) wantStart(t *testing.T, code string, want error) {
 	}
 }
 
-func TestUSR07_BusyCredentialServiceIsNoMisconfiguration(t *testing.T) {
+func TestBusyCredentialServiceIsNoMisconfiguration(t *testing.T) {
 	for cause, want := range map[error]bool{
 		&smithy.GenericAPIError{Code: "Throttling"}: false,
 		&smithyhttp.ResponseError{
@@ -100,7 +100,7 @@ func (c creating) Do(r *http.Request) (*http.Response, error) {
 	return res, err
 }
 
-func TestUSR07_TableBeingCreatedIsNoMisconfiguration(t *testing.T) {
+func TestTableBeingCreatedIsNoMisconfiguration(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.use(creating{h.cloud.server.Client()})
 		err := h.NewConsumer().Check(t.Context())

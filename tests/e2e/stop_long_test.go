@@ -12,10 +12,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// LIF-12: twenty handlers that a shutdown cancels after their effect began, or may have. They are neither failed nor
+// Twenty handlers that a shutdown cancels after their effect began, or may have. They are neither failed nor
 // run again blindly: the next worker's reconciler asks, and each message is settled, with no dead letter and no
 // attempt burned.
-func TestLIF12_ShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
+func TestShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 	for name, paid := range map[string]func(i int) bool{
 		"all paid":  func(int) bool { return true },
 		"half paid": func(i int) bool { return i%2 == 0 },

@@ -101,11 +101,11 @@ func TestStopDoesNotWaitToExtendADeletedMessage(t *testing.T) {
 	})
 }
 
-// LIF-11: the worker stops mid-handler on a queue that allows one receive. Given time, the handler finishes. Otherwise
+// The worker stops mid-handler on a queue that allows one receive. Given time, the handler finishes. Otherwise
 // the worker dead-letters the message and lists its record, and a redrive runs it.
 // Reported elsewhere: each deploy killed running jobs and dead-lettered their messages.
 // https://github.com/cashapp/misk/pull/3892
-func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
+func TestStopWhereTheQueueAllowsOneReceive(t *testing.T) {
 	for grace, runs := range map[time.Duration]int{10 * time.Second: 1, time.Second: 2} {
 		t.Run(grace.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
@@ -136,11 +136,11 @@ func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
 	}
 }
 
-// LIF-10: the queue responds to a long poll with ten messages 200 ms after the stop. They are given back at once,
+// The queue responds to a long poll with ten messages 200 ms after the stop. They are given back at once,
 // whatever the visibility, so that another worker has them within seconds, and no record is left behind.
 // Reported elsewhere: a long poll returned after shutdown, and its messages stayed hidden.
 // https://github.com/ruby-shoryuken/shoryuken/issues/677
-func TestLIF10_PollThatReturnsAfterTheStop(t *testing.T) {
+func TestPollThatReturnsAfterTheStop(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.access.VisibilityTimeout = 10 * time.Minute
 		h.Config.DrainTimeout = 5 * time.Second
@@ -171,11 +171,11 @@ func TestLIF10_PollThatReturnsAfterTheStop(t *testing.T) {
 	})
 }
 
-// LIF-12: twenty handlers that a shutdown cancels are no failures, with one attempt allowed, in each mode in which
+// Twenty handlers that a shutdown cancels are no failures, with one attempt allowed, in each mode in which
 // nothing says that there was an effect: the next worker runs and completes all of them.
 // Reported elsewhere: handlers that a shutdown cancelled counted as failed.
 // https://github.com/dapr/components-contrib/issues/4281
-func TestLIF12_ShutdownIsNoFailureInTheCloud(t *testing.T) {
+func TestShutdownIsNoFailureInTheCloud(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for _, mode := range []store.RecoveryMode{store.Rerun, store.RerunUnlessStarted} {
 		for name, result := range map[string]func(context.Context) error{

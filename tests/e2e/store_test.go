@@ -24,10 +24,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// DDB-01: the claim's put is applied and its response lost; the SDK's own repeat fails its condition against it.
+// The claim's put is applied and its response lost; the SDK's own repeat fails its condition against it.
 // Reported elsewhere: a retried conditional write collided with its own first try.
 // https://github.com/aws/aws-sdk-java/issues/2667
-func TestDDB01_LostResponseOfTheClaim(t *testing.T) {
+func TestLostResponseOfTheClaim(t *testing.T) {
 	for _, lost := range []int{1, 2, 3, 5} { // by the SDK's repeats, the engine's, and both
 		t.Run(fmt.Sprint(lost, " lost"), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
@@ -50,11 +50,11 @@ func TestDDB01_LostResponseOfTheClaim(t *testing.T) {
 	}
 }
 
-// DDB-04: an expired item that TTL has not deleted does not count: it is replaced in one write, by one of two
+// An expired item that TTL has not deleted does not count: it is replaced in one write, by one of two
 // contenders.
 // Reported elsewhere: TTL ran late, so expired items were still found.
 // https://github.com/pallets-eco/flask-session/issues/240
-func TestDDB04_ExpiredItemStillThere(t *testing.T) {
+func TestExpiredItemStillThere(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		day := 24 * time.Hour
 		h.cloud.keyed("k", `{"amount":1}`)
@@ -86,7 +86,7 @@ func TestDDB04_ExpiredItemStillThere(t *testing.T) {
 }
 
 // Within the window the same item does count, to the second.
-func TestDDB04_ItemThatIsNotExpiredYet(t *testing.T) {
+func TestItemThatIsNotExpiredYet(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.access.WaitTime = time.Second // A stop waits for the poll.
 		h.cloud.keyed("k", `{"amount":1}`)
@@ -99,9 +99,9 @@ func TestDDB04_ItemThatIsNotExpiredYet(t *testing.T) {
 	})
 }
 
-// DDB-05: another program has written an expiry in milliseconds, 50,000 years ahead. It is not believed: the message is
+// Another program has written an expiry in milliseconds, 50,000 years ahead. It is not believed: the message is
 // kept, its event names the attribute, and everything else goes on. Once the item is gone it runs.
-func TestDDB05_ForeignExpiryHoldsUpItsOwnKeyOnly(t *testing.T) {
+func TestForeignExpiryHoldsUpItsOwnKeyOnly(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *harness) {
 		r.cloud.keyed("bad", `{"amount":1}`)
 		r.RunWorkerFor(time.Second)
@@ -144,11 +144,11 @@ func TestDDB05_ForeignExpiryHoldsUpItsOwnKeyOnly(t *testing.T) {
 	})
 }
 
-// DDB-19: each operation has a partition key of its own; three of ten claims are throttled beyond the SDK's own
+// Each operation has a partition key of its own; three of ten claims are throttled beyond the SDK's own
 // repeats.
 // Reported elsewhere: all operations had one partition key, which throttled.
 // https://github.com/aws-powertools/powertools-lambda-typescript/issues/3781
-func TestDDB19_ThrottledTable(t *testing.T) {
+func TestThrottledTable(t *testing.T) {
 	basetest.SkipIfShort(t)
 	inCloud(t, func(t *testing.T, h *harness) {
 		const messages = 300
@@ -183,10 +183,10 @@ func TestDDB19_ThrottledTable(t *testing.T) {
 	})
 }
 
-// DDB-22: the table is missing at the start: Run names it and the region, and receives nothing.
+// The table is missing at the start: Run names it and the region, and receives nothing.
 // Reported elsewhere: a missing table was ignored, and everything ran without protection.
 // https://github.com/useautumn/autumn/pull/2551
-func TestDDB22_NoTableAtTheStart(t *testing.T) {
+func TestNoTableAtTheStart(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.dropTable()
 		h.cloud.server.ResetCalls()
@@ -200,7 +200,7 @@ func TestDDB22_NoTableAtTheStart(t *testing.T) {
 	})
 }
 
-func TestDDB22_NoQueueAtTheStart(t *testing.T) {
+func TestNoQueueAtTheStart(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.queue += "-missing"
 		err := h.NewConsumer().Run(t.Context())
@@ -210,8 +210,8 @@ func TestDDB22_NoQueueAtTheStart(t *testing.T) {
 	})
 }
 
-// DDB-22: the table is removed while the worker runs, or access to it denied.
-func TestDDB22_TableGoneMidRun(t *testing.T) {
+// The table is removed while the worker runs, or access to it denied.
+func TestTableGoneMidRun(t *testing.T) {
 	for _, denied := range []bool{false, true} {
 		t.Run(map[bool]string{false: "removed", true: "access denied"}[denied], func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *harness) {

@@ -20,9 +20,9 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// DDB-01: the handler's only effect is a write in the completion's transaction. However often responses are lost it
+// The handler's only effect is a write in the completion's transaction. However often responses are lost it
 // counts once.
-func TestDDB01_TxWhoseResponsesAreLost(t *testing.T) {
+func TestTxWhoseResponsesAreLost(t *testing.T) {
 	for _, lost := range []int{0, 1, 4, 10} {
 		inCloud(t, func(t *testing.T, h *harness) {
 			h.Config.Dedupe.Transactional = true

@@ -33,7 +33,7 @@ func (h hole) Do(r *http.Request) (*http.Response, error) {
 
 // Worker A holds m1 to m3 of one group, and loses SQS but not the table. When the visibility ends, worker B gives up m2
 // and completes m3. Worker A must not run m2 after that.
-func TestUSR01_WorkerCutOffFromSQSKeepsTheGroupsOrder(t *testing.T) {
+func TestWorkerCutOffFromSQSKeepsTheGroupsOrder(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Dedupe.MaxAttempts = 2
 		var mu sync.Mutex

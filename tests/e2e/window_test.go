@@ -18,10 +18,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// OPS-07: outcomes are remembered for 15 minutes, but a message can come back for 4 days, and from the dead-letter
+// Outcomes are remembered for 15 minutes, but a message can come back for 4 days, and from the dead-letter
 // queue for 14: the worker does not start, and says why.
 // Reported elsewhere: records expired before the last duplicate arrived. https://github.com/hookdeck/outpost/issues/539
-func TestOPS07_ShortWindowIsRejected(t *testing.T) {
+func TestShortWindowIsRejected(t *testing.T) {
 	for name, c := range map[string]struct {
 		dead string // retention of the dead-letter queue in seconds
 		want []string
@@ -74,9 +74,9 @@ func (h *harness) shortWindow() *page {
 	return log
 }
 
-// OPS-07 with the override: the reason is logged, and the copy that comes at 20 minutes is told and dead-lettered as
+// With the override: the reason is logged, and the copy that comes at 20 minutes is told and dead-lettered as
 // too old, by its time of sending, not run again.
-func TestOPS07_LateCopyWithTheOverride(t *testing.T) {
+func TestLateCopyWithTheOverride(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		log := h.shortWindow()
 		h.cloud.keyed("k", `{"amount":1}`)
@@ -135,9 +135,9 @@ func (c *cloud) hide(t *testing.T, id string, d time.Duration) {
 	}
 }
 
-// OPS-07: the window begins with the completion, not with the claim: a copy sent while the handler ran is still known
+// The window begins with the completion, not with the claim: a copy sent while the handler ran is still known
 // 20 minutes after the claim.
-func TestOPS07_ExpiryCountsFromTheCompletion(t *testing.T) {
+func TestExpiryCountsFromTheCompletion(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.shortWindow()
 		h.Handle = workertest.SlowHandler(10 * time.Minute)

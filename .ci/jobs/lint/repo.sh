@@ -19,7 +19,7 @@ lint_repo() {
   check 'relative links in Markdown lead somewhere' python3 .ci/lib/links.py
   check 'nothing tells users to download the unregistered module path' no_download
   check 'the compose file starts the versions that CI runs' compose_versions
-  check "SEC-08: only LocalStack's image gets its token" compose_token
+  check "only LocalStack's image gets its token" compose_token
   if check 'install check-jsonschema' need_venv check-jsonschema; then
     check 'localstack/docker-compose.yml follows the compose schema' compose_schema localstack/docker-compose.yml
     check 'localstack/with-token.yml follows the compose schema' compose_schema localstack/with-token.yml

@@ -95,8 +95,8 @@ func TestDrainIsBoundedWhileTheProbeHangs(t *testing.T) {
 	})
 }
 
-// LIF-10: a poll that returns after the stop: its messages go back at once.
-func TestLIF10_LateResponseIsRequeued(t *testing.T) {
+// A poll that returns after the stop: its messages go back at once.
+func TestLateResponseIsRequeued(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.Visibility = 10 * time.Minute
 		h.Queue.Faults.LateMessages = func() []*queue.Message {
@@ -290,8 +290,8 @@ func TestStopNeverFreesTheRecordOfAHandlerThatStillRuns(t *testing.T) {
 	})
 }
 
-// LIF-12: in each mode, a stop interrupts the handler, and the next worker finishes the operation.
-func TestLIF12_StopInEachMode(t *testing.T) {
+// In each mode, a stop interrupts the handler, and the next worker finishes the operation.
+func TestStopInEachMode(t *testing.T) {
 	lookup := reconcile.Lookup(10*time.Second, reconcile.Step("pay", workertest.FixedLookup(true, nil)))
 	for name, c := range map[string]struct {
 		recovery dedupe.Recovery

@@ -18,8 +18,8 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// SQS-21: what is behind a failed message of its group goes back and runs after it; other groups go on.
-func TestSQS21_GroupKeepsItsOrderOverAFailure(t *testing.T) {
+// What is behind a failed message of its group goes back and runs after it; other groups go on.
+func TestGroupKeepsItsOrderOverAFailure(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 4
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -92,8 +92,8 @@ func TestWaitingBehindANewHeadStartsAnew(t *testing.T) {
 	})
 }
 
-// SQS-12: a head that fails permanently stops its own group only, and only until its attempts are used up.
-func TestSQS12_PoisonStopsItsGroupForABoundedTime(t *testing.T) {
+// A head that fails permanently stops its own group only, and only until its attempts are used up.
+func TestPoisonStopsItsGroupForABoundedTime(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Dedupe.MaxAttempts = 3
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {

@@ -51,7 +51,7 @@ func TestVisibilityIsKeptWhileMessagesRunAndWait(t *testing.T) {
 func TestVisibilitySurvivesFailedExtensions(t *testing.T) {
 	calls := 0
 	for name, faults := range map[string]workertest.QueueFaultHooks{
-		"OPS04 errors": {Extend: func(*queue.Message) error {
+		"errors": {Extend: func(*queue.Message) error {
 			if calls++; calls%3 != 0 {
 				return errBroken
 			}
@@ -301,7 +301,7 @@ func TestHoldThatEndsDuringTheClaim(t *testing.T) {
 	}
 }
 
-func TestUSR01_NothingStartsAfterItsVisibilityEnded(t *testing.T) {
+func TestNothingStartsAfterItsVisibilityEnded(t *testing.T) {
 	for name, delay := range map[string]func(h *harness){
 		"slow claim": func(h *harness) { h.Store.Latency = 35 * time.Second },
 		"store outage": func(h *harness) {

@@ -19,9 +19,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// OPS-03: a poller that fails at once does not spin, its log is bounded, health says why, and it recovers.
+// A poller that fails at once does not spin, its log is bounded, health says why, and it recovers.
 // Reported elsewhere: a missing queue made the poller spin. https://github.com/bbc/sqs-consumer/issues/273
-func TestOPS03_ReceiveThatFailsAtOnce(t *testing.T) {
+func TestReceiveThatFailsAtOnce(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		err  error
@@ -188,9 +188,9 @@ func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 	})
 }
 
-// OPS-06: 100,000 messages are offered to a worker of zero-valued settings.
+// 100,000 messages are offered to a worker of zero-valued settings.
 // Reported elsewhere: a worker loaded the whole queue. https://github.com/AlexeyBogdan95/SqsPoller/issues/49
-func TestOPS06_WhatIsHeldIsBounded(t *testing.T) {
+func TestWhatIsHeldIsBounded(t *testing.T) {
 	basetest.SkipIfShort(t)
 	inCostlyBubble(t, func(t *testing.T, r *harness) {
 		body := []byte(`{"amount":1,"pad":"` + strings.Repeat("x", 200<<10) + `"}`) // shared by all

@@ -7,7 +7,7 @@ import (
 	"github.com/claimonce/claimonce/internal/broker/offsets"
 )
 
-func TestUSR13_DelaysFitAndNeverEndEarly(t *testing.T) {
+func TestDelaysFitAndNeverEndEarly(t *testing.T) {
 	t.Parallel()
 	const base = 1 << 40
 	topic := [16]byte{1}

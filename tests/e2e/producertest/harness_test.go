@@ -100,7 +100,7 @@ func producesOnce(t *testing.T, db database) {
 	wantErr(t, newRelay(t, client, 1).RunOnce(t.Context()), nil)
 	db.want(t, b, 1, 1)
 
-	shared := dedupe.Key{Operation: "pay-out", ID: "1"} // USR-27: a worker has this record.
+	shared := dedupe.Key{Operation: "pay-out", ID: "1"} // A worker has this record.
 	work := func(context.Context, *dedupe.Operation) (int, error) { return 0, nil }
 	_, err := dedupe.Do(t.Context(), client, shared, payout.Body, dedupe.AtLeastOnce(), work)
 	wantErr(t, cmp.Or(err, db.produce(client, shared, payout, true)), dedupe.ErrOperationNameShared)

@@ -107,7 +107,7 @@ func TestTimeToLiveCalls(t *testing.T) {
 }
 
 // The service may delete an expired item days later, so reads must still return it.
-func TestDDB04_ExpiredItemsStayReadable(t *testing.T) {
+func TestExpiredItemsStayReadable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		h.must("UpdateTimeToLive", `{'TimeToLiveSpecification':{'AttributeName':'expires_at','Enabled':true}}`)

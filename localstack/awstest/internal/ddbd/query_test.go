@@ -216,7 +216,7 @@ func TestQueryRejections(t *testing.T) {
 
 // An eventually consistent read shows what stood there before the lag; a consistent one
 // never does.
-func TestDDB17_StaleReads(t *testing.T) {
+func TestStaleReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		h.srv.SetReadLag(500 * time.Millisecond)
