@@ -81,7 +81,7 @@ func (op *Operation) extendLease(ctx context.Context, ev rules.Event, again func
 	switch {
 	case err != nil:
 		return err
-	// The rules reject this step (a call to a provider), for example because it skips one that an earlier attempt ran.
+	// The rules reject this step, for example because it skips one that an earlier attempt ran.
 	case w.Outcome == outcome.NotAllowed:
 		return &apiMisuseError{w.RejectReason}
 	// The record is no longer in progress under this owner, or the step's idempotency key may have expired at the

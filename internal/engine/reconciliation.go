@@ -49,9 +49,8 @@ type ReconcileOptions struct {
 	ReliesOnKey bool
 }
 
-// BeginReconcile reserves a record whose outcome is unknown or whose lease has expired.
-// Call it before the lookup: after this write, the old owner can begin no step (provider call).
-// It costs a read and a write.
+// BeginReconcile reserves a record whose outcome is unknown or whose lease has expired. Call it before the lookup:
+// after this write, the old owner can begin no step. It costs a read and a write.
 //
 // The error wraps [sentinel.ErrNotAllowed] if there is nothing to reconcile: the outcome is known, the owner is alive,
 // another reconciler has the record, or the operation may run again.

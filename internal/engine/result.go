@@ -74,8 +74,8 @@ func (eng *Engine) encodeResult(
 		return res, nil
 	}
 	defer safecall.Recover(&err, "the ResultStorage")
-	// ctx may come from an outer operation's step (a provider call), whose guard may block repeated HTTP requests so
-	// that none pays twice. The storage's requests must be exempt.
+	// ctx may come from an outer operation's step, whose guard may block repeated HTTP requests so that none pays
+	// twice. The storage's requests must be exempt.
 	return eng.cfg.Results.EncodeResult(httpretryguard.WithoutGuard(ctx), eng, *rec, writer, res)
 }
 

@@ -70,9 +70,9 @@ func (m *stateMachine) checkProviderWillDedupe(rec *store.Record, e Claim) coded
 // checkHandlerCompatible says why this claim's handler must not run over the steps that were started.
 // It returns the zero reason if the handler may run.
 //
-// A step is a recorded call to a provider. A retry skips a completed one only if its handler asks for it through
-// dedupe.Step. A consumer.Job never does, and would repeat the side effect. A plain handler, whose recovery does not
-// require steps, may or may not. That shows only afterwards, so it may follow only another plain handler.
+// A retry skips a completed one only if its handler asks for it through dedupe.Step. A consumer.Job never does, and
+// would repeat the side effect. A plain handler, whose recovery does not require steps, may or may not. That shows only
+// afterwards, so it may follow only another plain handler.
 func checkHandlerCompatible(rec *store.Record, e Claim) codedReason {
 	switch {
 	// No step has completed (Partial) or was left without a definite result, so there is none to repeat.

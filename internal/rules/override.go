@@ -82,7 +82,7 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	}
 	next := cloneRecord(m.rec)
 	clearOutage(next)
-	// The record is failed or terminated, and none of its steps (recorded calls to a provider) has completed.
+	// The record is failed or terminated, and none of its steps has completed.
 	if m.rec.Terminal() && !m.rec.Partial() && !IsTerminatedEarly(m.rec) {
 		next.Steps = nil // None of them took effect, and the new run would only repeat their declines.
 	}
@@ -103,9 +103,8 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	next.Lease.Owner = e.NewOwner
 	next.Retry = store.Retry{Restarts: next.Retry.Restarts + 1}
 	next.Downstream.KeyExpiresAt = time.Time{}
-	// The last claim was rejected because a newly deployed handler might not know the recorded steps (provider calls),
-	// and would repeat them. By allowing the retry, the operator confirms that it does, so checkHandlerCompatible must
-	// now let it run.
+	// The last claim was rejected because a newly deployed handler might not know the recorded steps, and would repeat
+	// them. By allowing the retry, the operator confirms that it does, so checkHandlerCompatible must now let it run.
 	if WasPlainHandlerRejected(m.rec) {
 		next.Recovery.HandlerKind = store.HandlerPlain // the new handler's kind, which need not use steps
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Run matches the lines of a provider's statement to steps (provider calls) by the idempotency key that each
-// step sent. Some records no longer show all their steps and keys: failures and retries drop steps, and an imported
-// record never had any. Their payments would seem to have no record.
+// Run matches the lines of a provider's statement to steps by the idempotency key that each step sent. Some records no
+// longer show all their steps and keys: failures and retries drop steps, and an imported record never had any. Their
+// payments would seem to have no record.
 //
 // A step's key is derived from the operation's key, the step's name, and counters that rise when the key is rotated
 // (keyEpochAndGeneration). So this file derives the likely keys again, and looks for them in the statement.

@@ -8,8 +8,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file is the part of Run that finds missing payments: a record says that a step (one call to the
-// provider) took effect, but the provider's statement has no line for it.
+// This file is the part of Run that finds missing payments: a record says that a step took effect, but the provider's
+// statement has no line for it.
 
 // A stepMissingFromStatement is a candidate for a [Missing] discrepancy. A step from another day, or one that calls
 // another provider, rightly has no line. Unless the caller has named the statement's period and steps, they are

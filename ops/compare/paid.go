@@ -9,8 +9,8 @@ import (
 
 // This file helps after records were lost, for example in a restore from a backup. It works out from the providers'
 // statements which operations were paid, so that an operator can import those as completed before a redelivery pays
-// them again. That is possible because each step (one call to a provider) derives its idempotency key from the
-// operation's key and its own name. A step is booked if a statement has a payment with that key.
+// them again. That is possible because each step derives its idempotency key from the operation's key and its own name.
+// A step is booked if a statement has a payment with that key.
 
 // A RequestedOperation is an operation that a producer has asked for.
 type RequestedOperation struct {

@@ -8,9 +8,9 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
 )
 
-// This file handles the edges of the period that a provider's statement covers, for Run. A provider books a
-// request up to MaxLatency late, and the attempts of one step (one call to the provider) can span days. So a payment
-// near an edge may be in a neighboring statement, where this comparison cannot see it.
+// This file handles the edges of the period that a provider's statement covers, for Run. A provider books a request up
+// to MaxLatency late, and the attempts of one step can span days. So a payment near an edge may be in a neighboring
+// statement, where this comparison cannot see it.
 //
 // The code assumes that a comparison runs every night, over a period of the same length that moves on by a day. It
 // reports as problems the steps that no such run can check, and that makes the comparison inconclusive.

@@ -15,7 +15,7 @@ import (
 //
 // Each claim stores a token, which makes its worker the record's owner. Shapes omit it: the caller's token is always
 // mine, and the record gets mine or theirs, depending on whether the caller is to be the owner. A worker's write also
-// carries its progress: which provider call (step) it has reached, and how that has ended.
+// carries its progress: which step it has reached, and how that has ended.
 
 // An ApplyFunc is [rules.Rules.Apply], or a faulty variant that the search must catch.
 type ApplyFunc func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision
@@ -200,7 +200,7 @@ func (dc *decisionCache) mayLookUpAtProvider(id uint16, s clockSkew) bool {
 }
 
 // An eventKind is one variant of an event. The workers' events come first, then the reconcilers', then the operators'.
-// A step is one recorded provider call. To void is to make the provider reject a step's idempotency key permanently.
+// To void is to make the provider reject a step's idempotency key permanently.
 type eventKind uint8
 
 const (

@@ -1,9 +1,8 @@
 package modelcheck
 
 // This file models the payment provider for the model checker: a request may succeed, be rejected, time out or arrive
-// late. Each step (provider call) of a handler sends an idempotency key, its downstream key. A reconciler may void that
-// key: the provider then rejects it forever, so that a late request cannot pay. The retry uses the next generation of
-// the key.
+// late. Each step of a handler sends an idempotency key, its downstream key. A reconciler may void that key: the
+// provider then rejects it forever, so that a late request cannot pay. The retry uses the next generation of the key.
 //
 // returnFromHandler takes the handler's error, and then what the worker reports about the step. A decline, as of a
 // card, is final: the error is fail, unless a payout goes on to compensate. After any other rejection, the error is

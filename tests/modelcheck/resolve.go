@@ -3,9 +3,9 @@ package modelcheck
 import "github.com/claimonce/claimonce/store"
 
 // This file gives the model checker the moves of those who resolve an unknown outcome. A reconciler locks (takes) the
-// record, asks the provider whether the interrupted call (step) took effect, and writes the result. If the provider
-// allows it, the reconciler first voids the call's idempotency keys, so that a late request is rejected. An operator
-// resolves by hand, or overrides the record to allow a retry.
+// record, asks the provider whether the interrupted step took effect, and writes the result. If the provider allows it,
+// the reconciler first voids the call's idempotency keys, so that a late request is rejected. An operator resolves by
+// hand, or overrides the record to allow a retry.
 //
 // Each move copies the state s to n, and emits n with the invariants that it has broken. applyDecision runs the real
 // rules with the caller's clock. A clock that is further ahead than they tolerate (farOff) counts as a fault.

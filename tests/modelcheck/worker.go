@@ -5,9 +5,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file models one delivery for the model checker. A worker claims the key, records the start of each provider call
-// (a step), makes the call, and stores the outcome. A write may lose its response, a claim may arrive late, and the
-// worker may die. Each possibility is a move: it changes a copy of the state, and passes that to m.emit.
+// This file models one delivery for the model checker. A worker claims the key, records the start of each step, makes
+// the call, and stores the outcome. A write may lose its response, a claim may arrive late, and the worker may die.
+// Each possibility is a move: it changes a copy of the state, and passes that to m.emit.
 //
 // A claim lasts for a lease. The worker starts a provider call only while its last confirmed write is younger than
 // trusted, the lease's length, because another worker may take over later.

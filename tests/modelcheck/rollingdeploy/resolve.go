@@ -11,9 +11,9 @@ import (
 )
 
 // This file gives the model checker for rolling deploys the moves of reconcilers and operators. They resolve an
-// operation whose provider call (step) was interrupted, perhaps under another version of the program. The real state
-// machine (the rules) must reject each resolution that would skip handler code, or repeat a protected effect: a payment
-// whose recovery has promised "at most once".
+// operation whose step was interrupted, perhaps under another version of the program. The real state machine (the
+// rules) must reject each resolution that would skip handler code, or repeat a protected effect: a payment whose
+// recovery has promised "at most once".
 
 // reconcilerMoves lets the reconciler of a version lock (take) the record, ask the provider, and resolve it.
 //

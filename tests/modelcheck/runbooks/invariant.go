@@ -8,8 +8,7 @@ import (
 )
 
 // This file has the properties that the model checker tests after each delivery, fault or operator command. They
-// compare what was really paid with the record, and with its state, the status that customers see. A step is one
-// provider call.
+// compare what was really paid with the record, and with its state, the status that customers see.
 //
 // "Failed" promises that nothing was paid, so the customer may order again. "Terminated" means that an operator has
 // stopped the operation, perhaps after some steps. The operator may then send a correction: a fixed request under a new

@@ -21,9 +21,9 @@ const searchDelay = 6 * time.Hour
 
 var errProvider = errors.New("the provider reports an error")
 
-// A providerState is the model checker's payment provider. It knows what was really paid for each step (provider call)
-// of the handler, so the invariants are judged by it. Restoring a backup of the store does not change it.
-// The states of the search share its slices, so clip or clone them before a change.
+// A providerState is the model checker's payment provider. It knows what was really paid for each step of the handler,
+// so the invariants are judged by it. Restoring a backup of the store does not change it. The states of the search
+// share its slices, so clip or clone them before a change.
 type providerState struct {
 	payments     []payment
 	responses    []cachedProviderResponse

@@ -114,9 +114,9 @@ func (m *model) importPayments(lost *store.Record, skip int) {
 	}
 }
 
-// closePartiallyPaid handles an operation of which the statement shows only some steps (provider calls). If it was
-// declined or terminated before the restore, the operator reverses those payments. If the restored record knows of them
-// all, a worker can safely do the rest.
+// closePartiallyPaid handles an operation of which the statement shows only some steps. If it was declined or
+// terminated before the restore, the operator reverses those payments. If the restored record knows of them all, a
+// worker can safely do the rest.
 func (m *model) closePartiallyPaid(lost *store.Record) {
 	checksDecisions := m.scenario.Mistake != FinishesTerminatedAfterRestore
 	wasDeclined := slices.ContainsFunc(lost.Steps, func(s store.Step) bool { return s.State == store.StepDeclined })

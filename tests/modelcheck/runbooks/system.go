@@ -60,8 +60,8 @@ func newModel(w Scenario, tools TriageClientWrapper) *model {
 	m.wrappedClient = tools(m.client)
 
 	route := engine.Route{Recovery: engine.RecoveryPolicyOf(m.recovery()), DrainTimeout: time.Minute}
-	// A consumer.Call is one step (a request to the provider) with nothing after it. So a lookup that finds its
-	// payment may complete the record without another run.
+	// A consumer.Call is one step with nothing after it. So a lookup that finds its payment may complete the record
+	// without another run.
 	if w.Handler == Call {
 		route.CallOperation = operation
 	}
