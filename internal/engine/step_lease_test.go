@@ -122,7 +122,7 @@ func onEachConnection(t *testing.T, name string, test func(*testing.T, *pipeBank
 // if it is the first goroutine of a frozen process to wake up.
 func stepWithoutHeartbeat(
 	ctx context.Context, t *testing.T, recovery dedupe.Recovery, effect func(context.Context) error,
-) (r engine.RunResult) {
+) engine.RunResult {
 	t.Helper()
 	op := claim(t, newClient(t, newMapStore(), recovery, dedupe.Config{Lease: time.Minute}), bodyA).Operation
 	op.StartRenewing(ctx)
@@ -131,8 +131,7 @@ func stepWithoutHeartbeat(
 		_, err := op.Step(ctx, "pay", func(ctx context.Context, _ string) (string, error) { return "id", effect(ctx) })
 		return store.Result{}, err
 	})
-	op.Finish(ctx, engine.FinishOptions{}, &r)
-	return r
+	return op.Finish(ctx, engine.FinishOptions{})
 }
 
 func sleepPastLease() { time.Sleep(time.Minute) }

@@ -54,7 +54,7 @@ func TestNoLogLineNamesAKeyByHand(t *testing.T) {
 		// These have LogValue methods for the application's own lines.
 		"consumer/event.go", "dedupe/observe.go", "store/key.go", "store/record.go",
 	}
-	root := os.DirFS("../../..")
+	root := os.DirFS("../..")
 	check := func(path string, _ fs.DirEntry, err error) error {
 		isProgram := strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go")
 		if err != nil || !isProgram || slices.Contains(noLogLines, path) {
@@ -63,7 +63,7 @@ func TestNoLogLineNamesAKeyByHand(t *testing.T) {
 		text, err := fs.ReadFile(root, path)
 		for i, line := range strings.Split(string(text), "\n") {
 			if isColumn := strings.Contains(line, "{Name: "); byHand.MatchString(line) && !isColumn {
-				t.Errorf("%s:%d: name the key with a KeyAttr method, or with keytext.Attr", path, i+1)
+				t.Errorf("%s:%d: name the key with a KeyAttr method, or with keytext.LogAttr", path, i+1)
 			}
 		}
 		return err

@@ -287,7 +287,7 @@ func unhex(tb testing.TB, s string) []byte {
 
 func readVectors(tb testing.TB) (accepted, rejected []vector) {
 	tb.Helper()
-	data, err := os.ReadFile("../../../tests/compat/v0.1/fingerprints.json")
+	data, err := os.ReadFile("../../tests/compat/v0.1/fingerprints.json")
 	if err != nil {
 		tb.Fatal(err)
 	}

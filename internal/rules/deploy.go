@@ -70,7 +70,7 @@ func (m *stateMachine) checkProviderWillDedupe(rec *store.Record, e Claim) coded
 // checkHandlerCompatible says why this claim's handler must not run over the steps that were started.
 // It returns the zero reason if the handler may run.
 //
-// A retry skips a completed one only if its handler asks for it through dedupe.Step. A consumer.Job never does, and
+// A retry skips a completed step only if its handler asks for it through dedupe.Step. A consumer.Job never does, and
 // would repeat the side effect. A plain handler, whose recovery does not require steps, may or may not. That shows only
 // afterwards, so it may follow only another plain handler.
 func checkHandlerCompatible(rec *store.Record, e Claim) codedReason {
