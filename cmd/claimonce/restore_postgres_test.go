@@ -279,7 +279,7 @@ func (d *restoreDrill) resendAll() {
 			d.t.Fatal(err)
 		}
 		if rec.State != store.StateCompleted && rec.State != store.StateAbsent {
-			seen := " --if-revision " + triage.OperatorVisibleRevision(rec)
+			seen := " --if-revision " + (&triage.Client{Dedupe: d.worker}).OperatorVisibleRevision(rec)
 			d.does("allow-retry -o refund --reason advised --yes "+order+seen, exitOK)
 		}
 		d.deliver(order, nil)

@@ -137,6 +137,8 @@ func checkDecision(rec store.Record, ev rules.Event, next store.Record, now time
 	switch {
 	case !next.Terminal():
 		must(next.EndedBy == "", "EndedBy outlasts the end")
+	case rules.IsTerminatedEarly(&rec) && operator != "":
+		must(next.EndedBy == operator, "EndedBy does not say who has supplied the outcome")
 	case next.State == rec.State:
 		must(next.EndedBy == rec.EndedBy, "EndedBy changes without a new end")
 	default:

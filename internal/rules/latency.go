@@ -11,7 +11,8 @@ import (
 // show in the provider's search. Until then "not found" proves nothing, so no operator may allow a retry. A termination
 // still stops the operation, because it may be fraudulent, but leaves the outcome of its last request open.
 //
-// A reconciler waits by its own setting instead of the stored one, so that a deploy can correct a typo.
+// A reconciler waits by its own setting instead of the stored one, so that a deploy can correct a typo. It also
+// stores that setting, because an operator's tools know only the record.
 
 const rejectTooEarly = "its last request may still take effect, so a search that finds nothing does not count"
 
@@ -35,9 +36,30 @@ func (r Rules) IsTooEarlyToSearch(rec *store.Record, at time.Time) bool {
 	return !at.Truncate(time.Millisecond).After(r.SearchableAt(rec))
 }
 
-// AlertAt returns when to call an operator to a record that has waited since the given time. That is when a search
-// begins to count, but a day later at most.
-func AlertAt(since, searchableAt time.Time) time.Time {
+// correctMaxLatency stores the setting of a reconciler of the record's own group. A longer wait is always safe. A
+// shorter one must come from a process that started after the claim, so that the old version in a rolling deploy does
+// not undo the new one's value.
+func (m *stateMachine) correctMaxLatency(e BeginReconcile) Decision {
+	stored, configured := m.rec.Recovery.MaxLatency, e.MaxLatency.Truncate(time.Millisecond)
+	switch {
+	case m.SearchableAt(m.rec).IsZero() || m.rec.Recovery.ReconcileGroup != e.ReconcileGroup:
+		return m.reject("it waits for no search by this reconcile group")
+	case m.rec.State == store.StateInProgress && !m.leaseExpired():
+		return m.rejectUntil(m.rec.Lease.LockedUntil, rejectOwnerAlive)
+	case configured == stored:
+		return m.noChange(outcome.Repeated)
+	case configured < stored && !e.RunningSince.After(m.rec.Lease.ClaimedAt):
+		return m.reject("its maxLatency may come from a newer deploy")
+	}
+	next := cloneRecord(m.rec)
+	next.Recovery.MaxLatency = configured
+	return m.decideWrite(next, outcome.Applied)
+}
+
+// AlertAt returns when to call an operator to a record. That is when a search begins to count, but at most a day after
+// the end of its lease.
+func AlertAt(rec *store.Record, searchableAt time.Time) time.Time {
+	since := rec.Lease.LockedUntil
 	return since.Add(min(max(searchableAt.Sub(since), 0), maxAlertDelay))
 }
 
@@ -82,15 +104,19 @@ func confirmsTermination(rec *store.Record, e Resolve) bool {
 // later steps must not run.
 func (m *stateMachine) confirmTermination(e Resolve) Decision {
 	next := cloneRecord(m.rec)
+	next.EndedBy = e.Operator
+	next.Reason = e.Reason
 	if e.StepTookEffect {
 		keepProviderID(next, e.ProviderID)
 	}
 	return m.decideWrite(m.clearDoubtOfTerminated(next), outcome.Applied)
 }
 
-// clearDoubtOfTerminated turns an early termination into an ordinary one.
+// clearDoubtOfTerminated turns an early termination into an ordinary one. It ends now, because an export of the
+// earlier period has left it out as unfinished.
 func (m *stateMachine) clearDoubtOfTerminated(next *store.Record) *store.Record {
 	resetInterruptedStep(next)
+	next.EndedAt = m.laterNow
 	next.UnknownEffect = store.UnknownEffectNone
 	next.Attention = store.Attention{}
 	next.ExpiresAt = m.recordExpiresAt(next)

@@ -108,3 +108,36 @@ func TestReconcilerDoesNotWaitForTheStoredMaxLatency(t *testing.T) {
 		t.Errorf("the next claim stored %v, want its own %v", got, lease)
 	}
 }
+
+func TestConfirmedTerminationSaysWhoConfirmedItWhenAndWhy(t *testing.T) {
+	t.Parallel()
+	stopped := written(t, callUnderLookup(t), operatorSays(store.StateTerminated), in(3*lease))
+	confirm := rules.Resolve{To: store.StateTerminated, Operator: "bob", Reason: "paid by check"}
+	got := written(t, stopped, confirm, in(time.Hour))
+	if got.EndedBy != "bob" || got.Reason != confirm.Reason || !got.EndedAt.Equal(in(time.Hour)) {
+		t.Errorf("got %s, %q at %v, want bob's decision", got.EndedBy, got.Reason, got.EndedAt)
+	}
+}
+
+func TestWhoMayCorrectTheStoredMaxLatency(t *testing.T) {
+	t.Parallel()
+	running := callUnderLookup(t)
+	timedOut := written(t, running, rules.MarkUnknown{Owner: "own"}, noon)
+	older, newer := in(-time.Hour), in(time.Second)
+	for name, c := range map[string]struct {
+		rec    *store.Record
+		event  rules.BeginReconcile
+		writes bool
+	}{
+		"an older process raises": {timedOut, rules.BeginReconcile{MaxLatency: time.Hour, RunningSince: older}, true},
+		"a newer process lowers":  {timedOut, rules.BeginReconcile{MaxLatency: lease, RunningSince: newer}, true},
+		"an older process lowers": {timedOut, rules.BeginReconcile{MaxLatency: lease, RunningSince: older}, false},
+		"the same, once stored":   {timedOut, rules.BeginReconcile{MaxLatency: maxLatency + time.Microsecond}, false},
+		"another group":           {timedOut, rules.BeginReconcile{MaxLatency: time.Hour, ReconcileGroup: "b"}, false},
+		"its owner is alive":      {running, rules.BeginReconcile{MaxLatency: time.Hour}, false},
+	} {
+		if d := (startState{}).rules().Apply(c.rec, c.event, newer); d.Write != c.writes {
+			t.Errorf("%s: got %s (%v), want a write: %v", name, d.Outcome, d.Err(), c.writes)
+		}
+	}
+}

@@ -73,3 +73,12 @@ func TestExhaustChangesOnlyARecordThatWaitsForARetry(t *testing.T) {
 		}
 	}
 }
+
+func TestExhaustDropsTheCodeOfARejectedStep(t *testing.T) {
+	t.Parallel()
+	waiting := retryable()
+	waiting.ReasonCode = store.ReasonStepRejected
+	if got := written(t, &waiting, rules.Exhaust{MessageID: "m"}, noon).ReasonCode; got != "" {
+		t.Errorf("got %s, want no code, because it is no longer retried", got)
+	}
+}

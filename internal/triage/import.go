@@ -26,7 +26,7 @@ type ImportPlan struct {
 
 	// Unresolved records are in another state than the import asks for, so decide each before any worker starts: with
 	// [ActionTerminate] if AsTerminated is set, and otherwise with [ActionResolve]. A failed record counts too, because
-	// it tells the requester that it is safe to order again.
+	// it tells the requester that it is safe to order again. So does a terminated one that may still pay.
 	Unresolved []store.Record
 	Unreadable []SkippedRecord // Their records are corrupt, or from a newer version.
 }
@@ -175,7 +175,7 @@ func (p ImportPlan) withClassifiedKeys(keys []dedupe.Key, found []importKeyClass
 		case keyIsCompleted:
 			p.Completed++
 		case keyIsUnresolved:
-			if p.AsTerminated && f.unresolved.State == store.StateTerminated {
+			if p.AsTerminated && f.unresolved.State == store.StateTerminated && !rules.IsTerminatedEarly(f.unresolved) {
 				p.Terminated++
 			} else {
 				p.Unresolved = append(p.Unresolved, *f.unresolved)

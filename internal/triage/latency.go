@@ -68,6 +68,10 @@ func (c *Client) fitAdviceToSearchTime(a *OperatorAdvice, rec store.Record) {
 		return
 	}
 	a.addText(c.DescribeSearchTime(rec))
+	if !c.SearchableAt(rec).IsZero() {
+		a.addText("That time assumes a maxLatency of " + rec.Recovery.MaxLatency.String() +
+			", so wait longer if the provider can be slower.")
+	}
 	if !c.isTooEarlyToSearch(rec) {
 		return
 	}
@@ -98,5 +102,5 @@ func (l BulkKeyList) earlySearchReason(rec store.Record, r rules.Rules) string {
 
 // awaitsSearchTime reports whether it is too early to call an operator to a listed record.
 func awaitsSearchTime(rec store.Record, r rules.Rules, now time.Time) bool {
-	return r.IsTooEarlyToSearch(&rec, now) && !now.After(rules.AlertAt(rec.Attention.At, r.SearchableAt(&rec)))
+	return r.IsTooEarlyToSearch(&rec, now) && !now.After(rules.AlertAt(&rec, r.SearchableAt(&rec)))
 }

@@ -112,3 +112,30 @@ func TestRecoveryWithoutMaxLatencyWarnsOfARecentAttempt(t *testing.T) {
 		})
 	}
 }
+
+func TestImportDoesNotCountAnEarlyTerminationAsSettled(t *testing.T) {
+	t.Parallel()
+	withBacklog(t, func(t *testing.T, b backlog) {
+		b.timeOutAtSlowBank("a")
+		b.insist("a", triage.ActionTerminate)
+		plan := must(b.PlanImportAsTerminated(t.Context(), []dedupe.Key{job("a")}, triage.RateAndProgressOptions{}))
+		if plan.Terminated != 0 || len(plan.Unresolved) != 1 {
+			t.Errorf("got %+v, want it unresolved", plan)
+		}
+	})
+}
+
+func TestRevisionOfAnEarlyPlanEndsWhenASearchCounts(t *testing.T) {
+	t.Parallel()
+	withBacklog(t, func(t *testing.T, b backlog) {
+		b.timeOutAtSlowBank("a")
+		rec := b.load("a")
+		dec := triage.Decision{Action: triage.ActionTerminate, By: ann, Verified: true}
+		dec.Revision = must(b.PlanDecision(rec, dec)).Revision
+		must(b.PlanDecision(rec, dec))
+		time.Sleep(2 * time.Hour)
+		if _, err := b.Decide(t.Context(), rec, dec); !errors.Is(err, store.ErrConflict) {
+			t.Errorf("got %v, want a conflict", err)
+		}
+	})
+}

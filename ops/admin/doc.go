@@ -16,8 +16,9 @@
 //
 // Show the [Plan] first. Then decide, with the revision that the operator saw:
 //
-//	decision := admin.Decision{Action: admin.ActionResolve, ProviderID: "re_91", Revision: rec.Revision}
+//	decision := admin.Decision{Action: admin.ActionResolve, ProviderID: "re_91"}
 //	plan, err := client.Plan(rec, decision)
+//	decision.Revision = plan.Revision
 //	decision.By = admin.Actor{Name: "ann", Reason: "paid, see ticket 4711"}
 //	rec, err = client.Decide(ctx, rec, decision)
 //

@@ -132,13 +132,17 @@ type Console struct {
 
 // New builds a console. It makes no calls. The error names every wrong setting.
 func New(cfg Config) (*Console, error) {
-	pages, err := parsePageTemplates()
-	if err := errors.Join(err, cfg.validate()); err != nil {
+	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("console: %w", err)
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
 	client := triage.Client{Dedupe: cfg.Client.Dedupe, AuditSink: cfg.Client.AuditSink}
-	c := &Console{cfg: cfg, client: client, templates: pages, dlqBatches: map[string]*receivedDLQBatch{}}
+	c := &Console{cfg: cfg, client: client, dlqBatches: map[string]*receivedDLQBatch{}}
+	pages, err := c.parsePageTemplates()
+	if err != nil {
+		return nil, fmt.Errorf("console: %w", err)
+	}
+	c.templates = pages
 	c.watcher = backlogPoller{client: c.client, queuesByName: cfg.Client.Queues, scope: triage.Scope(cfg.Scope)}
 	for _, name := range slices.Sorted(maps.Keys(cfg.Client.Queues)) {
 		routing := cfg.routingOf(name)

@@ -177,11 +177,11 @@ func serveAsset(w http.ResponseWriter, r *http.Request) {
 	http.ServeFileFS(w, r, embeddedFiles, name) //nolint:gosec // Stat has checked the name.
 }
 
-func parsePageTemplates() (*template.Template, error) {
+func (c *Console) parsePageTemplates() (*template.Template, error) {
 	return template.New("").Funcs(template.FuncMap{
 		"ago": formatAgo, "span": formatDuration, "number": formatNumber[int], "depth": formatNumber[int64],
 		"sentence": capitalize, "completed": triage.CompletedSteps,
-		"state": planStateBadge, "step": stepBadge, "item": rowIDOf, "link": operationURL, "verb": actionLabel,
+		"state": planStateBadge, "step": stepBadge, "item": c.rowIDOf, "link": operationURL, "verb": actionLabel,
 		"since": time.Since, "until": time.Until, "took": formatElapsed, "spelled": humanizeCode,
 		"parts":   splitKeyForLineWrap,
 		"visible": escapeInvisible, "reason": engine.RedactDecodeError,
