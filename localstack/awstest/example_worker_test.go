@@ -96,7 +96,7 @@ func TestRefundWorker(t *testing.T) {
 		}
 		// The worker also keeps its place in the table, in items whose keys begin with a tilde.
 		records := slices.DeleteFunc(server.Items("claimonce"), func(item map[string]any) bool {
-			return strings.HasPrefix(item["key"].(string), "~")
+			return strings.HasPrefix(item["co_key"].(string), "~")
 		})
 		if len(records) != 1 {
 			t.Errorf("the table holds %d records, want one for both messages", len(records))
