@@ -45,6 +45,7 @@ func TestOnlyAnOrderWithAllItsStepsIsPaid(t *testing.T) {
 
 func TestAnOrderWithoutStepsIsRejected(t *testing.T) {
 	t.Parallel()
+	key := dedupe.Key{Operation: "refund", ID: "order-17"}
 	if got, err := compare.FindPaid([]compare.RequestedOperation{{Key: key}}, nil); err == nil {
 		t.Errorf("got %+v, want an error", got)
 	}
