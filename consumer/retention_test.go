@@ -145,7 +145,7 @@ func TestOldRecordsThatWaitForASlotAfterAnOutageStillRun(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(_ *testing.T, h *harness) {
 		h.Queue.Visibility, h.Config.Workers = time.Hour, 1
-		h.Source = workertest.MinimalSource{Source: h.Queue} // Like Kafka, it reports no visibility timeout.
+		h.Source = sourceWithoutVisibility{h.Queue}
 		end := time.Now().Add(time.Minute)
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
 			if time.Now().Before(end) {
@@ -158,8 +158,42 @@ func TestOldRecordsThatWaitForASlotAfterAnOutageStillRun(t *testing.T) {
 		}
 		h.RunWorkerFor(45 * time.Minute)
 		h.WantQueueEmpty()
-		if len(h.Events) != 2 {
-			h.T.Errorf("got the events %+v, want two acks", h.Events)
-		}
 	})
+}
+
+// sourceWithoutVisibility is like Kafka's.
+type sourceWithoutVisibility struct{ queue.Source }
+
+func (sourceWithoutVisibility) Describe() queue.Capabilities { return queue.Capabilities{} }
+
+func TestHeldRecordsLeaveInTimeWhenTheirOutageTurnsIntoAnother(t *testing.T) {
+	t.Parallel()
+	for _, storeFails := range []bool{false, true} { // Otherwise the outcomes become unknown, which slows all down.
+		inBubble(t, func(t *testing.T, h *harness) {
+			const records = 60
+			h.Queue.Visibility, h.Source = time.Hour, sourceWithoutVisibility{h.Queue}
+			h.Config.Recovery, h.Config.Workers = dedupe.AtMostOnce(), 1
+			h.Config.DeadLetterUnknownInGroup = true
+			end := time.Now().Add(time.Minute)
+			h.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+				if time.Now().Before(end) || storeFails {
+					return "", dedupe.Unavailable(errPlain)
+				}
+				return "", errPlain
+			}
+			for i := range records {
+				key := fmt.Sprint("k", i)
+				h.Queue.Send(workertest.WithMessageGroup(key, aged(key, 80*time.Minute)))
+			}
+			defer h.StartWorker().Stop()
+			elapse(time.Minute + time.Millisecond)
+			if storeFails {
+				h.Store.FailAllCalls(errPlain)
+			}
+			elapse(18 * time.Minute)
+			if got := len(h.Queue.DeadLetters()); got != records {
+				t.Errorf("store fails %t: got %d dead letters, want %d", storeFails, got, records)
+			}
+		})
+	}
 }

@@ -53,7 +53,7 @@ func (b *pipeBank) post(ctx context.Context, path string) error {
 	}
 	resp, err := b.client.Do(req)
 	if err == nil {
-		defer resp.Body.Close()
+		defer func() { _ = resp.Body.Close() }()
 	}
 	return provider.Error(ctx, resp, err)
 }

@@ -2,13 +2,11 @@ package admin_test
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -17,12 +15,6 @@ func TestMain(m *testing.M) {
 	slog.SetDefault(slog.New(slog.DiscardHandler))
 	m.Run()
 }
-
-var (
-	key     = dedupe.Key{Operation: "refund", ID: "order-17"}
-	ann     = admin.Actor{Name: "ann", Reason: "ticket 4711"}
-	errDown = errors.New("timed out")
-)
 
 func must[T any](v T, err error) T {
 	if err != nil {

@@ -137,7 +137,8 @@ func (d *day) refund(id string, effects ...stepEffect) {
 func (d *day) decide(id string, action admin.Action) {
 	rec := must(engine.FromClient(d.client.Dedupe).Load(d.t.Context(), d.key(id)))
 	must(d.client.Decide(d.t.Context(), rec, admin.Decision{
-		Action: action, By: admin.Actor{Name: "ann", Reason: "ticket 4711"}, Revision: rec.Revision, Verified: true, SkipSteps: true,
+		Action: action, By: admin.Actor{Name: "ann", Reason: "ticket 4711"},
+		Revision: rec.Revision, Verified: true, SkipSteps: true,
 	}))
 }
 

@@ -23,7 +23,8 @@ func TestOnlyAnOrderWithAllItsStepsIsPaid(t *testing.T) {
 		}
 		var orders []compare.RequestedOperation
 		for _, id := range []string{"paid", "twice", "half", "never", "rekeyed"} {
-			orders = append(orders, compare.RequestedOperation{Key: d.key(id), Steps: []string{"hold", "pay/x", "pay/x"}})
+			steps := []string{"hold", "pay/x", "pay/x"}
+			orders = append(orders, compare.RequestedOperation{Key: d.key(id), Steps: steps})
 		}
 
 		got := must(compare.FindPaid(orders, append(d.Lines, d.Lines...)))

@@ -68,9 +68,11 @@ func (w *Worker) endHoldIfOldLocked(d *Delivery, now time.Time) {
 		return
 	}
 	// After an outage, a message only waits for its turn. So do all while the store is down: no worker would receive
-	// one that went back, and no later record of its key could run in its place.
-	inOutage := e.IsInOutage(now) && !w.gate.isBlocked()
-	if !inOutage {
+	// one that went back, and no later record of its key could run in its place. But in the last minutes of such an
+	// outage, a failed record must leave its topic too.
+	storeIsDown := w.gate.isBlocked()
+	inOutage := e.IsInOutage(now) && !storeIsDown
+	if failing := inOutage || storeIsDown && retention.IsAlmostOver(now); !failing {
 		retention.FailingSince = time.Time{}
 	}
 	deadline, ok := retention.Deadline()

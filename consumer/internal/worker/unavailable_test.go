@@ -92,7 +92,7 @@ func (h *harness) wantDeliveries(most int) {
 	}
 }
 
-// The worker keeps receiving, in case healthy work comes. So only the messages that fit into the pool outlast the outage.
+// The worker keeps receiving, in case healthy work comes. So the overflow uses up its receives.
 func TestLongOutageWithAFullParkedPoolDeadLettersOnlyTheOverflow(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for name, tenant := range map[string]consumer.TenantSource{

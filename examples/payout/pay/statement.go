@@ -17,10 +17,13 @@ func (s *Service) CompareStatement(ctx context.Context, from, to time.Time) erro
 		return fmt.Errorf("read the statement: %w", err)
 	}
 	var problems []error
-	statement := compare.Statement{Scope: compare.Scope{Operation: Operation}, From: from, To: to, MaxLatency: s.MaxLatency}
+	statement := compare.Statement{
+		Scope: compare.Scope{Operation: Operation}, From: from, To: to, MaxLatency: s.MaxLatency,
+	}
 	for i, t := range transfers {
 		// A record says only that a transfer was ordered, so a failed transfer is an ordinary line here.
-		statement.Lines = append(statement.Lines, compare.StatementLine{Number: i + 1, Reference: t.Reference, ID: t.ID})
+		line := compare.StatementLine{Number: i + 1, Reference: t.Reference, ID: t.ID}
+		statement.Lines = append(statement.Lines, line)
 		problems = append(problems, s.compareWithTable(ctx, t))
 	}
 	comparison, err := compare.Run(ctx, s.Dedupe, statement)

@@ -27,6 +27,11 @@ const minRetryTime = 15 * time.Minute
 // IsYoung reports whether a message may wait until t, whatever it waits for.
 func (r Retention) IsYoung(t time.Time) bool { return r.Period == 0 || t.Before(r.half()) }
 
+// IsAlmostOver reports whether the last minutes of the retention have begun.
+func (r Retention) IsAlmostOver(now time.Time) bool {
+	return r.Period > 0 && !now.Before(r.lastMinutes())
+}
+
 // Deadline returns from when the message must leave its queue instead of waiting. ok is false if it never must.
 func (r Retention) Deadline() (deadline time.Time, ok bool) {
 	failing := !r.FailingSince.IsZero()
