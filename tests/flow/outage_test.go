@@ -15,6 +15,8 @@ import (
 func TestBacklogOutlastsAnOutage(t *testing.T) {
 	t.Parallel()
 	const short, long = 20 * time.Minute, 6 * time.Hour
+	// Messages that overflow the parked pool near their receive limit wait for the visibility timeout, here two hours.
+	const overflow = 120 + 5 // minutes
 	for _, c := range []struct {
 		name string
 		harnessConfig
@@ -35,17 +37,17 @@ func TestBacklogOutlastsAnOutage(t *testing.T) {
 		{
 			"three hours, 2,300 messages, 5 receives",
 			harnessConfig{maxReceives: 5, heavy: true},
-			2300, 3 * time.Hour, 0, 20,
+			2300, 3 * time.Hour, 0, overflow,
 		},
 		{
 			"three hours, 2,300 messages, 5 receives, failures of 5 s",
 			harnessConfig{maxReceives: 5, heavy: true},
-			2300, 3 * time.Hour, 5 * time.Second, 20,
+			2300, 3 * time.Hour, 5 * time.Second, overflow,
 		},
 		{
 			"six hours, 4,000 messages of one tenant, 5 receives",
 			harnessConfig{maxReceives: 5, tenants: true, heavy: true},
-			4000, long, 0, 20,
+			4000, long, 0, overflow,
 		},
 		{"six hours, 4,000 messages of one tenant", harnessConfig{tenants: true, heavy: true}, 4000, long, 0, 30},
 	} {
@@ -55,7 +57,7 @@ func TestBacklogOutlastsAnOutage(t *testing.T) {
 			w.add(c.n, payment, "away")
 			w.start(1, consumer.Config{})
 			resumed := w.paidAt("away", 1, c.lasts+time.Hour) - payment
-			last := w.paidAt("away", c.n, c.lasts+2*time.Hour)
+			last := w.paidAt("away", c.n, c.lasts+3*time.Hour)
 			w.atMost("seconds until work resumes", (resumed - c.lasts).Seconds(), 15)
 			w.atMost("minutes for the backlog", (last - c.lasts).Minutes(), c.minutes)
 			w.atMost("dead letters", float64(w.deadLetters()), 0)
