@@ -36,7 +36,7 @@ func TestRateLimitIsUsedWithFewCalls(t *testing.T) {
 	} {
 		t.Run("rate limit of "+c.name, func(t *testing.T) {
 			t.Parallel()
-			runs := 2 // About one run in thirty makes 5 % more calls by chance, which the tightest target would notice.
+			runs := 4 // Some runs make 5 % more calls by chance, which the tightest target would notice.
 			if c.heavy {
 				runs = 1
 			}
