@@ -101,6 +101,19 @@ func (d *restoreDrill) deliver(order string, faults stepFaults) {
 		})
 }
 
+// skipMaxLatency stands for an operator's wait until a search counts, because the drill runs in real time.
+func (d *restoreDrill) skipMaxLatency(order string) {
+	ctx, records := d.t.Context(), engine.FromClient(d.worker).Store()
+	rec, err := records.Load(ctx, refundKey(order))
+	if err == nil && rec.Recovery.MaxLatency > 0 {
+		rec.Recovery.MaxLatency = 0
+		_, err = records.CompareAndSwap(ctx, rec.Key, store.AtRevision(rec.Revision), rec)
+	}
+	if err != nil {
+		d.t.Fatal(err)
+	}
+}
+
 // traffic pays new orders until stop is called.
 func (d *restoreDrill) traffic() (stop func()) {
 	var workers sync.WaitGroup
@@ -138,6 +151,7 @@ func (d *restoreDrill) loseRecords() {
 		return nil
 	}})
 	for _, order := range []string{"new-keys", "in-doubt", "failed"} {
+		d.skipMaxLatency(order)
 		d.does("allow-retry -o refund --reason fixed --yes "+order, exitOK)
 	}
 	for _, order := range []string{"retryable", "new-keys", "partial", "in-doubt", "failed", "lost"} {
@@ -274,6 +288,7 @@ func (d *restoreDrill) resolvePartiallyPaid(report string) {
 // resendAll does the worst that advice can lead to: it lets every open operation run, and sends every message again.
 func (d *restoreDrill) resendAll() {
 	for _, order := range slices.Sorted(maps.Keys(d.bank.sent)) {
+		d.skipMaxLatency(order)
 		rec, err := engine.FromClient(d.worker).Load(d.t.Context(), refundKey(order))
 		if err != nil {
 			d.t.Fatal(err)
