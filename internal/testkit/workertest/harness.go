@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
@@ -272,9 +273,10 @@ func (h *Harness) WantRuns(id string, want int) {
 	}
 }
 
-// WantState checks a record's state.
+// WantState checks a record's state, once the workers have done what is due at this instant.
 func (h *Harness) WantState(id string, want store.State) {
 	h.T.Helper()
+	synctest.Wait()
 	if got := h.Store.PeekRecord(KeyOf(id)).State; got != want {
 		h.T.Errorf("record %s is %s, want %s", id, got, want)
 	}
