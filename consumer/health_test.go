@@ -325,7 +325,7 @@ func TestUnusableRecordIsReported(t *testing.T) {
 		"fails alone":  failWith(errPlain),
 		"fingerprint settings changed": func(h *harness) {
 			h.Store.Put(h.abandoned("k", store.Rerun, 1))
-			h.Config.Dedupe.Fingerprint.Volatile = []string{"/sent_at"}
+			h.Config.Dedupe.Fingerprint.Version = "2"
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

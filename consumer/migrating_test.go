@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// What docs/upgrading.md advises for a table that another program kept: the handler asks it before the effect.
+// What docs/migrating.md advises for a table that another program kept: the handler asks it before the effect.
 func TestHandlerAsksTheFormerTable(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		former := map[string]string{"done": "COMPLETED", "lost": "INPROGRESS"}

@@ -3,6 +3,7 @@ package dedupe_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"runtime"
 	"strings"
 	"sync"
@@ -49,6 +50,7 @@ type harness struct {
 	recovery    dedupe.Recovery
 	policy      engine.RecoveryPolicy
 	kill        context.CancelFunc
+	log         strings.Builder // read it only while no delivery runs
 
 	mu       sync.Mutex
 	faults   map[string][]string // for the next requests of each step: see request
@@ -89,6 +91,7 @@ func newHarness(t *testing.T, recovery string) *harness {
 	}[recovery]
 	cfg := w.sender.DedupeConfig()
 	cfg.MaxAttempts = 4
+	cfg.Logger = slog.New(slog.NewTextHandler(&w.log, nil))
 	w.client, w.policy = newClient(t, w.faultyStore, w.recovery, cfg), engine.RecoveryPolicyOf(w.recovery)
 	return w
 }

@@ -19,8 +19,8 @@ import (
 //		}
 //	})
 //
-// It crashes before and after each write to the store, and during and after each step. Further runs make each step
-// unavailable once, and lose the response to each commit.
+// It crashes before and after each write to the store, and during and after each step. Further runs lose the response to
+// each commit, and let each step return dedupe.Unavailable once, without calling its function.
 //
 // Make your fake providers inside test, and count their side effects at its end. They must act the same way in every
 // run, and test must not call t.Parallel. A correct handler can end as [Unknown]: under dedupe.AtMostOnce, or if a step
@@ -39,6 +39,8 @@ import (
 // # What it cannot find
 //
 //   - Any way in which the provider differs from your fake, such as a wrong keyTTL or maxLatency.
+//   - What your client returns while the provider is down. Test that against a closed httptest server: a refused
+//     connection counts as a possible payment, unless you pass it to provider.Error.
 //   - A fault that needs two crashes, two workers, a deploy or a lost record.
 //   - A payment that uses provider.ReadOnly or an unrelated context, so that your HTTP client may repeat it.
 //   - A reliance on deferred calls or on memory. The crash is a [runtime.Goexit], so both outlast it.
@@ -80,7 +82,7 @@ type faultKind string
 
 const (
 	faultCrash        faultKind = "crash"
-	faultOutage       faultKind = "outage"
+	faultUnavailable  faultKind = "injected Unavailable"
 	faultLostResponse faultKind = "lost response"
 )
 

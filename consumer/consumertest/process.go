@@ -164,7 +164,7 @@ func (s settlementRecordingStub) Settle(
 const maxPointsPerStep = 8
 
 var (
-	errOutage  = errors.New("consumertest: the provider is down for one try")
+	errOutage  = errors.New("consumertest: injected in place of the step, so your client was not tested")
 	errCrashed = errors.New("consumertest: the worker has crashed")
 )
 
@@ -176,7 +176,7 @@ func (w *crashableWorker) WatchStep(ctx context.Context, step string) (_ context
 	if w.w.faults == nil {
 		return ctx, checkRequests, nil
 	}
-	if w.shouldInject(faultPoint{fault: faultOutage, location: "in step " + step}) {
+	if w.shouldInject(faultPoint{fault: faultUnavailable, location: "in step " + step}) {
 		return nil, nil, dedupe.Unavailable(errOutage)
 	}
 	s := &faultInjectingContext{process: w, step: step, returned: make(chan struct{}), attemptEnded: ctx.Done()}

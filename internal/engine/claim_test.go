@@ -51,6 +51,8 @@ func TestCallsPerClaim(t *testing.T) {
 		calls("release that exhausts", 0, 1)
 		a = claim(t, client, bodyA)
 		calls("claim of a retryable record", 0, 2)
+		_, _ = completeStep(t.Context(), a.Operation, "charge")
+		calls("start_step of the retry", 0, 1)
 		dedupetest.RunHandler(t.Context(), a.Operation, returning(nil))
 		calls("completion", 0, 1)
 		wantOutcome(t, claim(t, client, bodyA), outcome.Skipped)

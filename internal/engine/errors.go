@@ -16,13 +16,16 @@ import (
 
 // An Error says which call of an [Engine] failed, for which operation, and why. Its text shows only the key's hash.
 type Error struct {
-	Op  string // the engine's call, for example "claim"
-	Key store.Key
+	Op  string    // the engine's call, for example "claim"
+	Key store.Key // may be zero
 	Err error
 }
 
 // Error implements error.
 func (e *Error) Error() string {
+	if e.Key == (store.Key{}) {
+		return fmt.Sprintf("dedupe: %s: %v", e.Op, e.Err)
+	}
 	return fmt.Sprintf("dedupe: %s %s: %v", e.Op, e.Key, e.Err)
 }
 

@@ -67,6 +67,10 @@ func (d *Digester) addConfig(cfg fingerprint.Config, where string, problems *[]e
 			d.byScheme[r.fallback.scheme] = r.fallback
 		}
 	}
+	// Most applications learn that they need Volatile when they already have records.
+	if err == nil && len(cfg.Volatile) > 0 {
+		d.addConfig(fingerprint.Config{Select: cfg.Select, Secret: cfg.Secret, Version: cfg.Version}, where, problems)
+	}
 	for i, previous := range cfg.Previous {
 		d.addConfig(previous, fmt.Sprintf("%sPrevious[%d].", where, i), problems)
 	}

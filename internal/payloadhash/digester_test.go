@@ -124,6 +124,21 @@ func TestPreviousRules(t *testing.T) {
 	}
 }
 
+func TestFirstVolatileNeedsNoPrevious(t *testing.T) {
+	t.Parallel()
+	const first, resent = `{"order":{"amount":1,"sent_at":2}}`, `{"order":{"amount":1,"sent_at":3}}`
+	for _, cfg := range []fingerprint.Config{{}, {Select: "/order", Secret: secret, Version: "1"}} {
+		stored := digest(t, newDigester(t, cfg), first)
+		cfg.Volatile = []string{"/order/sent_at"}
+		for body, want := range map[string]bool{first: true, resent: false} { // The record keeps its old rules.
+			got, err := newDigester(t, cfg).DigestWithScheme(payloadhash.SchemeOf(stored), request(body))
+			if err != nil || (got == stored) != want {
+				t.Errorf("%v, %s: equal %v, %v; want %v", cfg, body, got == stored, err, want)
+			}
+		}
+	}
+}
+
 func TestDigestAs_UnknownScheme(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{Version: "2"})

@@ -139,7 +139,8 @@ func progressWords(r store.Record, now time.Time) []wording {
 		{"CreatedAt", either(r.CreatedAt.Equal(now), "new record", "WRONG CreatedAt")},
 		{"Lease.ClaimedAt", either(r.Lease.ClaimedAt.Equal(now), "", "WRONG ClaimedAt")},
 		{"ExpiresAt", at("expires", r.ExpiresAt)},
-		// checkStory and checkDecision check these for every event.
+		// checkStory, checkDecision and checkStepCalled check these for every event.
+		{"StepCalled", ""},
 		{"EndedAt", ""},
 		{"EndedBy", ""},
 		{"DecidedAt", ""},

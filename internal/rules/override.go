@@ -84,7 +84,7 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	clearOutage(next)
 	// The record is failed or terminated, and none of its steps has completed.
 	if m.rec.Terminal() && !m.rec.Partial() && !IsTerminatedEarly(m.rec) {
-		next.Steps = nil // None of them took effect, and the new run would only repeat their declines.
+		dropAllSteps(next) // None of them took effect, and the new run would only repeat their declines.
 	}
 	// Nobody knows how the last attempt ended: a record in progress gets here only with an expired lease. It still
 	// needs attention until the operation ends.

@@ -77,6 +77,7 @@ func trimTerminalRecord(next *store.Record) {
 	next.Recovery.ReconcileGroup = ""
 	next.Recovery.RepeatableJob = false
 	next.Recovery.MaxLatency = 0
+	next.StepCalled = false
 	next.Lease.HeartbeatAt = time.Time{}
 	next.Retry.FirstAttemptAt = time.Time{}
 	next.Downstream.KeyExpiresAt = time.Time{}

@@ -140,7 +140,7 @@ func TestRetryThatAddsANullIsRejectedAndPassesWithoutIt(t *testing.T) {
 	s.node("refund.mjs", row(17, "null"))
 	s.wantAcked(s.work(1, nil))
 	s.python("mistakes.py", "added null")
-	s.wantRejected(deadletter.KeyReuse, "a new key could pay twice, so read docs/runbooks.md#keys-are-reused")
+	s.wantRejected(deadletter.KeyReuse, "a new key could run it twice, so read docs/runbooks.md#keys-are-reused")
 	s.python("refund.py", row(17, "null"))
 	s.wantAcked(s.work(1, nil))
 	s.wantPaid(theRefund())

@@ -1,0 +1,164 @@
+package dedupe_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/provider"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+)
+
+// This file has the mistakes of a handler that was written before its service used claimonce.
+
+var paymentRecoveries = []string{"SameKey", "AtMostOnce", "Lookup", "Void"}
+
+// withoutSteps is a retry that finds the row of an earlier attempt, and returns early.
+func withoutSteps(err error) payout {
+	return func(context.Context, *dedupe.Operation) (string, error) { return "", err }
+}
+
+// firstLogLineOf delivers once, and returns the first line that this has logged.
+func (w *harness) firstLogLineOf(h payout) string {
+	w.log.Reset()
+	_, _ = w.deliver(h)
+	line, _, _ := strings.Cut(w.log.String(), "\n")
+	return line
+}
+
+func (w *harness) allowRetry() {
+	w.t.Helper()
+	retry := rules.OperatorOverride{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "owed", NewOwner: "ann"}
+	if _, err := dedupetest.EngineOf(w.client).ApplyEvent(w.t.Context(), w.record(), retry); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func TestRetryThatSkipsItsPaymentIsRejected(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		step, fault string
+		byOperator  bool
+	}{
+		"after an outage":       {step: "pay", fault: "down"},
+		"after a new key":       {step: "pay", fault: "new key"},
+		"after a lost request":  {step: "pay", fault: "lost", byOperator: true},
+		"after a decline":       {step: "pay", fault: "decline", byOperator: true},
+		"after a rejected step": {step: "pay back", byOperator: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			forEachHarness(t, func(t *testing.T, w *harness) {
+				w.faults[c.step] = []string{c.fault}
+				_, _ = w.deliver(w.steps(c.step))
+				if c.byOperator {
+					w.allowRetry()
+				}
+				const cure = "a pending row is no proof of payment: see docs/migrating.md"
+				line := w.firstLogLineOf(withoutSteps(nil))
+				if reason := w.record().Reason; !strings.Contains(line, cure) || !strings.HasSuffix(reason, cure) {
+					t.Errorf("got the line %q and the reason %q, want %q in both", line, reason, cure)
+				}
+				w.wantEnd("", "listed")
+
+				w.finish(w.steps("pay"))
+				w.wantEnd("pay", "completed")
+			}, paymentRecoveries...)
+		})
+	}
+}
+
+func TestRetryMayEndWithoutAStep(t *testing.T) {
+	t.Parallel()
+	afterOutage := func(err error, want string) func(*testing.T, *harness) {
+		return func(_ *testing.T, w *harness) {
+			w.faults["pay"] = []string{"down"}
+			_, _ = w.deliver(w.steps("pay"))
+			_, _ = w.deliver(withoutSteps(err))
+			w.wantEnd("", want)
+		}
+	}
+	t.Run("if it cancels the order", func(t *testing.T) {
+		forEachHarness(t, afterOutage(dedupe.Permanent(errors.New("withdrawn")), "failed"), paymentRecoveries...)
+	})
+	t.Run("if it is no payment", func(t *testing.T) {
+		forEachHarness(t, afterOutage(nil, "completed"), "AtLeastOnce")
+	})
+	t.Run("if no attempt has called one", func(t *testing.T) {
+		forEachHarness(t, func(_ *testing.T, w *harness) {
+			_, _ = w.deliver(withoutSteps(dedupe.NotCommitted(errors.New("too many connections"))))
+			_, _ = w.deliver(withoutSteps(nil))
+			w.wantEnd("", "completed")
+		})
+	})
+}
+
+// postToClosedPort returns the error of a refused connection.
+func postToClosedPort(ctx context.Context) error {
+	refuse := func(context.Context, string, string) (net.Conn, error) {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")}
+	}
+	client := http.Client{Transport: &http.Transport{DialContext: refuse}}
+	req, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://127.0.0.1:1", nil)
+	_, err := client.Do(req) //nolint:bodyclose // There is no response.
+	return err
+}
+
+func inStep(effect func(context.Context) error) payout {
+	return func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		return dedupe.Step(ctx, op, "pay", func(ctx context.Context, _ string) (string, error) {
+			return "", effect(ctx)
+		})
+	}
+}
+
+func TestFirstLogLineNamesTheCureForAnEverydayError(t *testing.T) {
+	t.Parallel()
+	const classify, wrap = "provider.Error", "dedupe.NotCommitted"
+	errDatabase := errors.New("too many connections")
+	for name, c := range map[string]struct {
+		handler   payout
+		cure, end string
+	}{
+		"a refused connection": {inStep(postToClosedPort), classify, "listed"},
+		"the same as text": {
+			inStep(func(ctx context.Context) error { return errors.New(postToClosedPort(ctx).Error()) }),
+			classify, "listed",
+		},
+		"the same without the context": {
+			inStep(func(context.Context) error { return postToClosedPort(context.Background()) }), classify, "listed",
+		},
+		"the same cured": {
+			inStep(func(ctx context.Context) error { return provider.Error(ctx, nil, postToClosedPort(ctx)) }),
+			"", "retryable",
+		},
+		"a timeout, which has no cure": {
+			inStep(func(context.Context) error { return context.DeadlineExceeded }), "", "listed",
+		},
+		"the database before the step": {withoutSteps(errDatabase), wrap, "listed"},
+		"the database after the step": {
+			func(ctx context.Context, op *dedupe.Operation) (string, error) {
+				_, _ = inStep(func(context.Context) error { return nil })(ctx, op)
+				return "", errDatabase
+			},
+			wrap, "listed",
+		},
+		"the database cured": {withoutSteps(dedupe.NotCommitted(errDatabase)), "", "retryable"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			forEachHarness(t, func(t *testing.T, w *harness) {
+				line := w.firstLogLineOf(c.handler)
+				for _, cure := range []string{classify, wrap} {
+					if strings.Contains(line, cure) != (cure == c.cure) {
+						t.Errorf("got %q, want the cure %q and no other", line, c.cure)
+					}
+				}
+				w.wantEnd("", c.end)
+			}, "AtMostOnce")
+		})
+	}
+}
