@@ -13,6 +13,7 @@ nav:
   - Start:
       - Background jobs: jobs.md
       - Refunds and payments: refunds.md
+      - Migrate a consumer: migrating.md
       - Testing: testing.md
       - Testing on LocalStack: localstack.md
       - How it works: how-it-works.md
@@ -37,7 +38,7 @@ nav:
       - Observability: observability.md
       - Stuck payments: console.md
       - Runbooks, troubleshooting: runbooks.md
-      - Migrating and upgrading: upgrading.md
+      - Upgrading: upgrading.md
       - Reconciliation: reconciliation.md
       - Backup and restore: restore.md
   - Reference:

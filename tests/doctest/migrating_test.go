@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the handler with which docs/upgrading.md replaces an existing consumer.
+// This file runs the handler with which docs/migrating.md replaces an existing consumer.
 
 // The old consumer has paid "old", and the first lookup of each refund fails. Each message arrives twice.
 func TestLookupKeepsOldWorkFromRunningAgain(t *testing.T) {
