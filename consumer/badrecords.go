@@ -43,6 +43,9 @@ type failingOutcomeWrite struct {
 
 // trackUnwrittenOutcome is called for each failed write of the outcome, and with nil at the end.
 func (t *deliveryTask) trackUnwrittenOutcome(err error) {
+	if err != nil {
+		t.SuspectStoreOutage()
+	}
 	b := &t.c.badRecords
 	b.mu.Lock()
 	defer b.mu.Unlock()

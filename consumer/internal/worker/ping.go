@@ -9,6 +9,23 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 )
 
+// SuspectStoreOutage is for a running task that keeps retrying a write. If such tasks fill all slots, no claim can
+// discover the outage, and the waiting messages would never go to other workers.
+func (d *Delivery) SuspectStoreOutage() {
+	d.w.mu.Lock()
+	defer d.w.mu.Unlock()
+	if !d.w.batchMode && !d.isWorkerStopping() { // In both cases, the waiting messages go back anyway.
+		d.w.startPingsLocked()
+	}
+}
+
+func (w *Worker) startPingsLocked() {
+	if !w.pinging {
+		w.pinging = true
+		w.Go(w.pingStoreUntilUp)
+	}
+}
+
 // pingStoreUntilUp runs after a call to the store has failed. While its pings fail too, the worker receives and starts
 // no messages, because it could not claim their keys. A provider has no such loop: only a real message can test it.
 func (w *Worker) pingStoreUntilUp(stop context.Context) {
