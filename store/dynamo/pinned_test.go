@@ -1,0 +1,71 @@
+package dynamo_test
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
+	"github.com/claimonce/claimonce/store/dynamo"
+	"github.com/claimonce/claimonce/store/internal/fieldtest"
+)
+
+// Two versions of the program run side by side in every rolling deploy: what schema 1 wrote is read forever, and is
+// still written so while the schema is 1.
+func TestGoldenItemsOfSchema1(t *testing.T) {
+	t.Parallel()
+	for name, rec := range samples() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			got := wire(t, mustEncode(t, rec))
+			file := filepath.Join("../../tests/compat/v0.1/dynamo", name+".json")
+			want, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if string(got) != string(want) {
+				t.Errorf("an item of schema 1 is now written as\n%s\nwant\n%s", got, want)
+			}
+			read, err := dynamo.Decode(rec.Key, unwire(t, want))
+			if diff := testdiff.Diff(read, rec); err != nil || diff != "" {
+				t.Errorf("got the error %v, want the record read back %s", err, diff)
+			}
+		})
+	}
+}
+
+// A field that no pinned item has could change its type or its unit unnoticed.
+func TestEveryFieldIsInAPinnedItem(t *testing.T) {
+	t.Parallel()
+	var pinned strings.Builder
+	for _, rec := range samples() {
+		pinned.Write(wire(t, mustEncode(t, rec)))
+	}
+	for path := range fieldtest.RecordPerField(t) {
+		name := path[strings.LastIndex(path, ".")+1:]
+		if !regexp.MustCompile(`"(co_)?` + name + `":`).MatchString(pinned.String()) {
+			t.Errorf("no pinned item sets %s", path)
+		}
+	}
+}
+
+// The Terraform module writes this item too. A release that overlooked it would let a standby region pay.
+func TestActiveRegionOfVersion01IsFound(t *testing.T) {
+	onGlobe(t, func(g *globe) {
+		pinned, err := os.ReadFile("../../tests/compat/v0.1/dynamo-region.json")
+		if err != nil {
+			g.Fatal(err)
+		}
+		put := &dynamodb.PutItemInput{TableName: new("claimonce"), Item: unwire(g.T, pinned)}
+		if _, err := g.client(east).PutItem(g.Context(), put); err != nil {
+			g.Fatal(err)
+		}
+		if got, err := g.process(west).ActiveRegion(g.Context()); got != east || err != nil {
+			g.Errorf("got the region %q and the error %v, want %s", got, err, east)
+		}
+	})
+}
