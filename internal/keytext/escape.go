@@ -12,6 +12,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
@@ -59,6 +60,9 @@ func FromJSONFields(pointers []string) (func(body []byte) (string, error), error
 	if len(pointers) == 0 {
 		return nil, errors.New("there is no pointer; name a field, as in /order/id")
 	}
+	if len(pointers) == 1 && pointers[0] == "" { // RFC 6901 names the whole document this way.
+		return fromWholeBody, nil
+	}
 	fields := make([]jsondecode.FieldPointer, len(pointers))
 	for i, pointer := range pointers {
 		var err error
@@ -80,4 +84,13 @@ func FromJSONFields(pointers []string) (func(body []byte) (string, error), error
 		}
 		return Key(strings.Join(parts, ",")), nil
 	}, nil
+}
+
+// fromWholeBody accepts only JSON. Any other body may be a whole request, and two equal requests would share a key.
+func fromWholeBody(body []byte) (string, error) {
+	id, err := jsondecode.WholeBody().ReadStringOrInteger(body)
+	if errors.Is(err, jsondecode.ErrInvalidJSON) {
+		return "", fmt.Errorf("%w; if it is an id in plain text, return it from a KeyFunc", err)
+	}
+	return Key(id), err
 }

@@ -36,7 +36,7 @@ var (
 
 // A FieldPointer is the place of an id or a time in a body.
 type FieldPointer struct {
-	pointer string
+	pointer string // as errors name it
 	tokens  []string
 }
 
@@ -51,6 +51,9 @@ func NewFieldPointer(pointer string) (FieldPointer, error) {
 	}
 	return FieldPointer{pointer, tokens}, nil
 }
+
+// WholeBody points to a body that is a single value.
+func WholeBody() FieldPointer { return FieldPointer{pointer: "the top level"} }
 
 // ReadStringOrInteger returns the field's string, or the digits of its integer.
 // Null and a blank string count as absent.
