@@ -79,7 +79,8 @@ func (t *deliveryTask) retryFingerprintLater(err error) queue.Settlement {
 	if settlement.Disposition == queue.Nacked { // The worker reports an outage itself. The error may quote the body.
 		t.route.log.WarnContext(t.Context(),
 			"FingerprintInput asked for a retry; return a plain error if waiting cannot help",
-			"message_id", t.Message.ID, t.KeyAttr(), "receives", t.Message.ReceiveCount, "retry_in", settlement.Delay)
+			"message_id", t.Message.ID, t.KeyAttr(), "receives", t.Message.ReceiveCount,
+			"retry_in", settlement.Delay.String())
 	}
 	return settlement
 }

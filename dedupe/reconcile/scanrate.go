@@ -159,10 +159,11 @@ func (p *tableScanPass) logLargeScan(ctx context.Context) {
 		return
 	}
 	rate := p.capRate(p.requiredRate())
+	duration := time.Duration(math.Round(float64(p.estimateRecords())/rate)) * time.Second
 	attrs := []slog.Attr{
 		slog.String("operation", p.firstOperationReconciler().operation),
 		slog.Int64("records", p.estimateRecords()), slog.Int("records_per_second", int(rate)),
-		slog.Duration("duration", time.Duration(math.Round(float64(p.estimateRecords())/rate))*time.Second),
+		slog.String("duration", duration.String()),
 	}
 	if p.size.Bytes > 0 {
 		attrs = append(attrs, slog.Int64("read_units", p.size.Bytes/tablescan.BytesPerReadUnit))

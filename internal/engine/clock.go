@@ -62,6 +62,6 @@ func (eng *Engine) warnIfClocksDiffer(ctx context.Context, gap time.Duration) {
 	if changed && differ {
 		eng.cfg.Logger.WarnContext(ctx,
 			"the clocks of this machine and the store differ, which delays takeovers; synchronize both",
-			"ahead_of_store", eng.aheadOfStore(), "max_clock_skew", eng.cfg.MaxClockSkew)
+			"ahead_of_store", eng.aheadOfStore().String(), "max_clock_skew", eng.cfg.MaxClockSkew.String())
 	}
 }

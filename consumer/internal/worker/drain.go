@@ -95,10 +95,10 @@ func (w *Worker) awaitDrained(done <-chan struct{}, report <-chan time.Time, lim
 		case now := <-report:
 			h, oldest := w.healthSnapshot()
 			left := deadline.Sub(now).Round(time.Second)
-			args := []any{"running", h.Running, "held", h.InFlight, "left", left, "then", then}
+			args := []any{"running", h.Running, "held", h.InFlight, "left", left.String(), "then", then}
 			if oldest != nil {
 				age := now.Sub(h.RunningSince).Round(time.Second)
-				args = append(args, "oldest_runs_for", age, oldest.task.KeyAttr())
+				args = append(args, "oldest_runs_for", age.String(), oldest.task.KeyAttr())
 			}
 			w.log.Info("stopping: waiting for handlers", args...)
 		}
@@ -106,14 +106,17 @@ func (w *Worker) awaitDrained(done <-chan struct{}, report <-chan time.Time, lim
 }
 
 func (w *Worker) drainAndLog() {
-	began, h := time.Now(), w.Health()
+	h := w.Health()
 	w.log.Info("stopping: nothing more is received or started",
-		"held", h.InFlight, "running", h.Running, "drain_timeout", w.cfg.DrainTimeout)
+		"held", h.InFlight, "running", h.Running, "drain_timeout", w.cfg.DrainTimeout.String())
 	w.drain(w.cfg.DrainTimeout, drainSettleTimeout)
+}
+
+func (w *Worker) logStopped(began time.Time) {
 	w.mu.Lock()
 	held, n := len(w.inFlight), w.settledCounts
 	w.mu.Unlock()
-	w.log.Info("stopped", "took", time.Since(began).Round(time.Millisecond), "held", held,
+	w.log.Info("stopped", "took", time.Since(began).Round(time.Millisecond).String(), "held", held,
 		"received", int64(held)+n[queue.Acked]+n[queue.Nacked]+n[queue.Abandoned]+n[queue.DeadLettered],
 		"acked", n[queue.Acked], "nacked", n[queue.Nacked], "abandoned", n[queue.Abandoned], "dead_lettered",
 		n[queue.DeadLettered])
