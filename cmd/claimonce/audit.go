@@ -36,8 +36,10 @@ func (a *app) addActorFlags(cmd *cobra.Command, by *triage.Actor, reasonHelp str
 		"`path` of the audit trail, for emulators only (default $CLAIMONCE_AUDIT_FILE)")
 }
 
-var errNoAuditTable = errors.New("this needs an audit table: set --audit-table or CLAIMONCE_AUDIT_TABLE. " +
-	"To create one: claimonce table create --audit-table NAME")
+func (a *app) noAuditTableError() error {
+	return fmt.Errorf("this needs an audit table: set --audit-table or CLAIMONCE_AUDIT_TABLE. To create one: %s",
+		a.commandLine("table", "create", "--audit-table", "NAME"))
+}
 
 // enableAuditedWrites lets the client make changes.
 func (a *app) enableAuditedWrites(ctx context.Context) (err error) {
@@ -46,7 +48,7 @@ func (a *app) enableAuditedWrites(ctx context.Context) (err error) {
 	case a.audit != nil:
 		err = a.audit.Check(ctx)
 	case a.callerIdentity != nil:
-		return usageErrorf("%w", errNoAuditTable)
+		return usageErrorf("%w", a.noAuditTableError())
 	default:
 		trail.Sink, err = a.openAuditFile()
 	}
@@ -136,7 +138,7 @@ An audit trail in a file has one line of JSON for each entry. Follow it with "ta
 	durationVar(cmd.Flags(), &since, "since", "how far to look back, as in 12h or 7d")
 	cmd.RunE = a.withConnection(func(ctx context.Context, _ []string) error {
 		if a.audit == nil {
-			return errNoAuditTable
+			return a.noAuditTableError()
 		}
 		entries, err := a.audit.Decisions(ctx, time.Now().Add(-since))
 		entries = slices.DeleteFunc(entries, func(e audit.Entry) bool { return !isAuditEntryInScope(scope, e) })

@@ -108,7 +108,7 @@ func (s *Store) refreshRegionStatus(ctx context.Context) error {
 		}
 		return err
 	}
-	v = s.regionGuard.update(v)
+	v = s.updateRegionStatus(v)
 	if v.warning != "" && (last == nil || last.warning != v.warning) {
 		s.warn(ctx, v.warning)
 	}
@@ -125,12 +125,13 @@ func (s *Store) keepStaleRegionStatus(ctx context.Context, last *cachedRegionSta
 	}
 }
 
-// update keeps the status of a read, and returns it as it applies to this process.
-func (g *activeRegionGuard) update(v regionWriteStatus) regionWriteStatus {
+// updateRegionStatus keeps the status of a read, and returns it as it applies to this process.
+func (s *Store) updateRegionStatus(v regionWriteStatus) regionWriteStatus {
+	g := s.regionGuard
 	if last := g.last.Load(); last.allowsWrites() && errors.Is(v.writeErr, errNoActiveRegion) {
 		// The table got a replica while this process ran, and nobody has named an active region yet. Processes that
 		// start in the new region refuse to write, unless they are denied DescribeTable. So this one may go on.
-		v = regionWriteStatus{warning: warnNoActiveRegion}
+		v = regionWriteStatus{warning: warnNoActiveRegion + ": in this region, run " + s.commandLine("table activate")}
 	}
 	now := wallNow()
 	g.last.Store(&cachedRegionStatus{regionWriteStatus: v, fetchedAt: now, refreshAt: now.Add(regionCheckInterval)})

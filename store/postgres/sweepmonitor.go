@@ -69,7 +69,7 @@ func (s *Store) warnIfNoSweeper(ctx context.Context) {
 	if oldest != "" && oldest == w.oldest {
 		w.nextCheck = now.Add(sweepWarnInterval)
 		s.log.WarnContext(ctx, "nothing has deleted expired records for over a week, so the table keeps growing; "+
-			"call RunSweeper of the PostgreSQL store in one process, or schedule claimonce purge --yes",
+			"call RunSweeper of the PostgreSQL store in one process, or schedule claimonce purge --yes --postgres URL",
 			"table", tableName)
 	}
 	w.oldest = oldest

@@ -33,6 +33,9 @@ type Config struct {
 
 	Dedupe dedupe.Config // the worker's
 
+	// CommandLine returns a command to paste, with the flags that chose the table.
+	CommandLine func(name string, args ...string) string
+
 	// The attributes that the sample checks. Without KeyAttribute, the key may be anywhere.
 	KeyAttribute, TenantAttribute, CreatedAtAttribute string
 

@@ -59,7 +59,7 @@ func (c *checker) checkDescribePermissions(ctx context.Context) bool {
 	describeDenied := c.reportIfDenied(err, false, on, "its keys and index were not checked")
 	ttl, err := c.DynamoDB.DescribeTimeToLive(ctx, &dynamodb.DescribeTimeToLiveInput{TableName: &c.Table})
 	c.addWarningFindingIf(err == nil && ddbinspect.IsTTLOff(ttl.TimeToLiveDescription),
-		"the table's TTL is off, so expired records stay", "claimonce table create")
+		"the table's TTL is off, so expired records stay", c.CommandLine("table", "create"))
 	if c.reportIfDenied(err, false, on, "its TTL was not checked") || describeDenied {
 		return false
 	}

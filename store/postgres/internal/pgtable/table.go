@@ -124,7 +124,7 @@ func WithAdvice(ctx context.Context, err error) error {
 		advice = "if claimonce has run before, correct the search_path or the database: with a new table, " +
 			"finished operations would run again; for a first start, " + createTableHint
 	case "42703": // undefined_column
-		advice = `the table lacks a column: "claimonce table check" says how to add it`
+		advice = `the table lacks a column: "claimonce table check --postgres URL" says how to add it`
 	case "3F000": // invalid_schema_name
 		advice = "create the schema that the search_path names"
 	case "42501": // insufficient_privilege
