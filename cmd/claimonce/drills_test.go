@@ -187,7 +187,7 @@ func theUnknownOutcomeIsFound(d *drill) { d.inDoubt(errResponseLost) }
 func itWasPaid(d *drill) {
 	d.inDoubt(errResponseLost)
 	d.applies("--step pay-back --provider-id")
-	d.sees("list$", "redrive to finish")
+	d.sees("list$", "the rest waits for its message")
 	d.applies("redrive")
 	d.wantEnd(store.StateCompleted, 1)
 }

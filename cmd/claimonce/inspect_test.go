@@ -69,9 +69,9 @@ func TestAllowRetrySaysWhenItRuns(t *testing.T) {
 		h.leave("order-1", true, errReset)
 		time.Sleep(20 * time.Minute)
 		h.wantSays("allow-retry order-1 -o refund -t acme --reason x --yes",
-			"if still queued, comes back when its backoff ends")
+			"if still queued, comes back when its backoff ends, usually within an hour")
 		h.wantSays("inspect order-1 -o refund -t acme",
-			"returns by itself when its backoff ends", "on Kafka with --brokers")
+			"returns by itself when its backoff ends, usually within an hour", "on Kafka with --brokers")
 	})
 }
 
@@ -155,7 +155,7 @@ func recordNamed(name string, key dedupe.Key) store.Record {
 	case "unavailable for hours":
 		rec.Attention.Reasons = store.AttentionUnavailable
 		rec.Retry = store.Retry{FirstAttemptAt: now, UnavailableSince: now.Add(-5 * time.Hour)}
-	case "redrive to finish":
+	case "the rest waits for its message":
 		rec.Steps = []store.Step{{Name: "reserve", State: store.StepCompleted, StartedAt: now}}
 	case "step rejected":
 		rec.Attention.Reasons = store.AttentionStepRejected

@@ -186,7 +186,7 @@ func chartBucketDuration(now, oldest time.Time) time.Duration {
 // outcomeTotalsFor returns the totals that the chart shows, not yet counted.
 func outcomeTotalsFor(entries []audit.Entry) (totals []outcomeTotal) {
 	add := func(s dedupe.State, description string) {
-		totals = append(totals, outcomeTotal{badge: stateBadge(s), State: string(s), Description: description})
+		totals = append(totals, outcomeTotal{badge: legendBadge(s), State: string(s), Description: description})
 	}
 	addIfSeen := func(s dedupe.State, description string) {
 		if slices.ContainsFunc(entries, func(e audit.Entry) bool { return e.To == string(s) }) {
@@ -202,6 +202,15 @@ func outcomeTotalsFor(entries []audit.Entry) (totals []outcomeTotal) {
 	add(dedupe.StateTerminated, "will not run")
 	addIfSeen(dedupe.StatePartial, "ended after some steps")
 	return totals
+}
+
+// legendBadge gives each state its own color, because a bar has no words to tell two states of one tone apart.
+func legendBadge(s dedupe.State) badge {
+	b := stateBadge(s)
+	if s == dedupe.StateDeclined || s == dedupe.StateExhausted || s == dedupe.StatePartial {
+		b.Tone = string(s) // a class of activity.css
+	}
+	return b
 }
 
 func newThroughputChart(r recentOutcomesSnapshot) *throughputChart {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
 	"testing"
 	"time"
 
@@ -43,6 +44,27 @@ func TestAHealthyDayShowsTheActivity(t *testing.T) {
 		p := w.OpenPage("").WantHTML("Nothing needs you", counts("Completed", "49"), counts("Unknown", "1"),
 			counts("Failed", "0"), "per 30 min", "order-17", "Decided by ann", "acme-99", "1.5 s")
 		p.WantAbsent("acme-90").WantAbsent("not shown").Click("See more").WantHTML("acme-52").WantAbsent("acme-51")
+	})
+}
+
+func TestEachOutcomeHasItsOwnColorInTheLegend(t *testing.T) {
+	scene(t, func(t *testing.T, w *testEnv) {
+		for _, state := range []string{"exhausted", "partial"} { // The others are always shown.
+			basetest.Must(t, w.Trail.Append(t.Context(), []audit.Entry{{
+				Time: time.Now(), Event: "fail", From: "in_progress", To: state, Operation: "refund", KeyHash: state,
+			}}))
+		}
+		css := w.OpenPage("assets/base.css").Body + w.OpenPage("assets/activity.css").Body
+		colorOfClass := map[string]string{}
+		for _, rule := range regexp.MustCompile(`\.(\w+) \{ --tone: ([^;]+)`).FindAllStringSubmatch(css, -1) {
+			colorOfClass[rule[1]] = rule[2]
+		}
+		colors := map[string]bool{}
+		legend := regexp.MustCompile(`class="(\w*)" href="activity\?state=`)
+		for _, total := range legend.FindAllStringSubmatch(w.OpenPage("activity").Body, -1) {
+			colors[colorOfClass[total[1]]] = true
+		}
+		basetest.WantEqual(t, "colors", len(colors), 8)
 	})
 }
 

@@ -188,7 +188,7 @@ func RunSmokeTest(t *testing.T, prefix string, mount func(http.Handler) http.Han
 		see(p.Click(CompleteAllLabel), "Unknown", "Afterwards", "Completed")
 		see(p.Submit("Resolve", "reason=re_91"), "Done")
 		see(p.Click("Overview"), "1 dead letter needs you")
-		see(p.Submit("Review"), "order-18", "It runs again")
+		see(p.Submit("Poll for messages"), "order-18", "It runs again")
 		see(p.Click("order-18").Submit("Show the body"), bodyPrefix+"order-18")
 		see(p.Submit("Preview the redrive").Submit("Redrive", "reason=fixed"), "Done")
 		see(p.Click("Decisions"), "Started a redrive", "fixed", "order-17", "Decided: completed", "ann", "re_91")
