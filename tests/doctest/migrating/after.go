@@ -54,14 +54,17 @@ func (s *Service) claimRow(ctx context.Context, o Order) (state string, ours boo
 	return state, ours, err
 }
 
-var errOldRow = errors.New("the old code has left this order pending; ask the provider, and update its row")
+var (
+	errOldRow  = errors.New("the old code has left this order pending; ask the provider, and update its row")
+	errSettled = errors.New("somebody else has settled this order's row")
+)
 
 func (s *Service) handle(ctx context.Context, op *dedupe.Operation, o Order) (string, error) {
 	state, ours, err := s.claimRow(ctx, o)
 	switch {
 	case err != nil:
 		return "", dedupe.NotCommitted(err)
-	case ours: // Go on, whatever the state is. Step skips a charge that is done.
+	case ours: // Go on, even if it is paid. Step skips a charge that is done.
 	case state == "paid", state == "declined":
 		return state, nil
 	case op.Attempt() == 1: // The HTTP route may be charging it right now.
@@ -71,6 +74,9 @@ func (s *Service) handle(ctx context.Context, op *dedupe.Operation, o Order) (st
 	}
 
 	_, err = dedupe.Step(ctx, op, "charge", func(ctx context.Context, downstreamKey string) (string, error) {
+		if state != "pending" { // A check may stop a step, but only with an error.
+			return "", dedupe.Unknown(errSettled)
+		}
 		return s.gateway.Charge(ctx, downstreamKey, o)
 	})
 	if errors.Is(err, dedupe.ErrDeclined) { // not ErrCardDeclined
@@ -98,6 +104,9 @@ func (g *Gateway) Charge(ctx context.Context, downstreamKey string, o Order) (st
 	resp, err := g.HTTP.Do(req)
 	if err == nil {
 		defer func() { _ = resp.Body.Close() }()
+		if resp.StatusCode == http.StatusBadRequest || resp.StatusCode == http.StatusUnprocessableEntity {
+			return "", dedupe.NotCommitted(errors.New(resp.Status)) // Our request is wrong, and not the card.
+		}
 	}
 	if err := provider.Error(ctx, resp, err); err != nil {
 		return "", err

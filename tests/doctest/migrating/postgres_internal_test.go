@@ -31,6 +31,7 @@ type fakeBank struct {
 	server   *httptest.Server
 	charges  atomic.Int32
 	declines atomic.Bool
+	rejects  atomic.Bool
 	oldErr   error // what the old code gets
 }
 
@@ -43,6 +44,10 @@ func (b *fakeBank) Charge(context.Context, Order) error {
 }
 
 func (b *fakeBank) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+	if b.rejects.Load() {
+		http.Error(w, "unknown field", http.StatusBadRequest)
+		return
+	}
 	if b.declines.Load() {
 		_, _ = fmt.Fprint(w, `{"status":"declined"}`)
 		return
@@ -113,6 +118,32 @@ func TestOutageNeedsNoOperator(t *testing.T) {
 		t.Errorf("got %s, want it to wait", status)
 	}
 	s.gateway.URL = bank.server.URL
+	w.Run(s.config(), message)
+	want(t, s, bank, "paid", 1)
+}
+
+func TestRowThatWasSettledByHandIsNotCharged(t *testing.T) {
+	t.Parallel()
+	for _, state := range []string{"paid", "canceled"} {
+		s, bank := newService(t)
+		pgtest.MustExec(t, s.db, `INSERT INTO payments VALUES ('order-17', $1, now())`, state)
+		if status := consumertest.New(t).Run(s.config(), message); status != consumertest.Unknown {
+			t.Errorf("got %s, want it left to an operator", status)
+		}
+		want(t, s, bank, state, 0)
+	}
+}
+
+func TestBadRequestIsNoDecline(t *testing.T) {
+	t.Parallel()
+	s, bank := newService(t)
+	w := consumertest.New(t)
+	bank.rejects.Store(true)
+	if status := w.Run(s.config(), message); status != consumertest.DeadLettered {
+		t.Errorf("got %s, want a dead letter", status)
+	}
+	want(t, s, bank, "pending", 0)
+	bank.rejects.Store(false)
 	w.Run(s.config(), message)
 	want(t, s, bank, "paid", 1)
 }
