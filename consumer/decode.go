@@ -65,10 +65,7 @@ func (t *deliveryTask) fingerprintInput() ([]byte, error) {
 // messages succeed, this is no outage, so the message is nacked until its last delivery.
 func (t *deliveryTask) retryFingerprintLater(err error) queue.Settlement {
 	delay, unavailable := engine.RetryDelayOf(err)
-	backoff := t.route.backoff().DelayAfterFailure(max(t.Message.ReceiveCount, 1), retrypolicy.RandomJitter)
-	t.ReportFailure()
-	settlement := t.RetryLater(cmp.Or(delay, backoff))
-	t.Event.Err = err
+	settlement := t.retryUnclaimed(err)
 	switch {
 	case !unavailable, t.Interrupted(): // The error is no dedupe.Unavailable, or the worker is stopping: keep the nack.
 	case t.FailsWhileOthersSucceed():
@@ -83,6 +80,16 @@ func (t *deliveryTask) retryFingerprintLater(err error) queue.Settlement {
 			"retry_in", settlement.Delay.String())
 	}
 	return settlement
+}
+
+// retryUnclaimed is for an error that asks for a retry before the claim. No record counts such tries, so the backoff
+// grows with the receives.
+func (t *deliveryTask) retryUnclaimed(err error) queue.Settlement {
+	delay, _ := engine.RetryDelayOf(err)
+	backoff := t.route.backoff().DelayAfterFailure(max(t.Message.ReceiveCount, 1), retrypolicy.RandomJitter)
+	t.Event.Err = err
+	t.ReportFailure()
+	return t.RetryLater(cmp.Or(delay, backoff))
 }
 
 // decodeBody calls the application's decoder, which gives the handler for this message.

@@ -1,0 +1,119 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/consumertest"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
+)
+
+// registryDownFor returns a lookup that fails for the message with the key "a". The others' schemas are cached.
+func registryDownFor(outage time.Duration, err error) func(*queue.Message) error {
+	end := time.Now().Add(outage)
+	return func(m *queue.Message) error {
+		if m.ID == "m-a" && time.Now().Before(end) {
+			return err
+		}
+		return nil
+	}
+}
+
+func keyFromRegistry(lookup func(*queue.Message) error) consumer.KeySource {
+	return consumer.KeyFunc(func(m *queue.Message) (string, bool, error) {
+		return strings.TrimPrefix(m.ID, "m-"), false, lookup(m)
+	})
+}
+
+func TestFunctionsThatIdentifyAMessageCanAskForARetry(t *testing.T) {
+	t.Parallel()
+	for name, arrange := range map[string]func(*harness, func(*queue.Message) error){
+		"KeyFunc": func(h *harness, lookup func(*queue.Message) error) { h.Config.Key = keyFromRegistry(lookup) },
+		"TenantFunc": func(h *harness, lookup func(*queue.Message) error) {
+			h.Config.Tenant = consumer.TenantFunc(func(m *queue.Message) (string, error) { return "acme", lookup(m) })
+		},
+		"CreatedAtFunc": func(h *harness, lookup func(*queue.Message) error) {
+			h.Config.CreatedAt = consumer.CreatedAtFunc(func(m *queue.Message) (time.Time, error) {
+				return time.Time{}, lookup(m)
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, h *harness) {
+				var log page
+				h.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+				arrange(h, registryDownFor(time.Minute, dedupe.Unavailable(errors.New("cardholder"))))
+				h.Queue.Send(workertest.MessagesInGroup("g", "a", "b")...)
+				h.Queue.Send(message("other", `{}`))
+				h.RunWorkerFor(10 * time.Minute)
+
+				if got, want := h.IDsInRunOrder(), []string{"other", "a", "b"}; !slices.Equal(got, want) {
+					t.Errorf("got the runs %v, want %v", got, want)
+				}
+				if slices.ContainsFunc(h.Events, func(e consumer.Event) bool { return e.InvalidReason != "" }) {
+					t.Error("got an event of an invalid message, want none")
+				}
+				got := log.String()
+				if !strings.Contains(got, "asked for a retry") || strings.Contains(got, "cardholder") {
+					t.Errorf("got this log, want a warning without the error's text:\n%s", got)
+				}
+			})
+		})
+	}
+}
+
+func TestRoutingKeyCanAskForARetry(t *testing.T) {
+	t.Parallel()
+	w := consumertest.New(t)
+	got := w.Run(consumer.Config{
+		RoutingKey: consumer.KeyFunc(func(m *queue.Message) (string, bool, error) {
+			if m.ReceiveCount < 3 {
+				return "", false, dedupe.RetryAfter(errBroken, 0)
+			}
+			return "ship", false, nil
+		}),
+		Routes: []consumer.Route{{
+			Operation: "ship", Recovery: dedupe.AtLeastOnce(),
+			Handler: consumer.Job(func(context.Context, order) error { return nil }),
+		}},
+	}, consumertest.Message("k", `{}`))
+	if got != consumertest.Completed {
+		t.Errorf("got %s, want completed", got)
+	}
+}
+
+func TestKeyFuncCanAskForARetryInABatch(t *testing.T) {
+	inBubble(t, func(t *testing.T, h *harness) {
+		h.Config.Key = keyFromRegistry(registryDownFor(time.Minute, dedupe.RetryAfter(errBroken, time.Minute)))
+		c := h.NewConsumer()
+		h.Queue.Send(workertest.MessagesInGroup("g", "a", "b")...)
+		events := h.handleAll(t.Context(), c)
+		wantDispositions(t, events, "nacked nacked")
+		if got := events[0].Delay; got != time.Minute {
+			t.Errorf("got a delay of %v, want the minute that the error asks for", got)
+		}
+		elapse(2 * time.Minute)
+		wantDispositions(t, h.handleAll(t.Context(), c), "acked acked")
+	})
+}
+
+func TestRetriesOfAKeyFuncEndBeforeTheRetention(t *testing.T) {
+	inBubble(t, func(_ *testing.T, h *harness) {
+		h.Config.Key = keyFromRegistry(registryDownFor(24*time.Hour, dedupe.RetryAfter(errBroken, 2*time.Hour)))
+		m := message("a", `{}`)
+		m.EnqueuedAt = time.Now()
+		m.Retention = time.Hour
+		h.Queue.Send(m)
+		h.RunWorkerFor(59 * time.Minute)
+		h.WantDeadLetter("m-a", deadletter.RetentionEnding)
+	})
+}
