@@ -39,6 +39,15 @@ func handlerFailedProblem(wait time.Duration) *problemResponse {
 	return retryableProblem(http.StatusInternalServerError, "handler_failed", "The server failed.", wait)
 }
 
+// retryRequestedProblem is for a webhook's function that has failed for now. No record was read, so it must not say
+// not_committed: an earlier delivery may have taken effect.
+func retryRequestedProblem(err error) *problemResponse {
+	wait, _ := engine.RetryDelayOf(err)
+	p := handlerFailedProblem(wait)
+	p.logAdvice = "a function of Config.Webhook asked for a retry"
+	return p
+}
+
 func keyMissingProblem(detail string) *problemResponse {
 	return nonRetryableProblem(http.StatusBadRequest, "idempotency_key_missing", detail)
 }
@@ -52,6 +61,9 @@ func badCreatedAtProblem(detail string) *problemResponse {
 }
 
 func badBodyProblem(err error) *problemResponse {
+	if engine.IsMarkedRetryable(err) { // It comes from Webhook.FingerprintInput.
+		return retryRequestedProblem(err)
+	}
 	if e, ok := errors.AsType[*http.MaxBytesError](err); ok {
 		return nonRetryableProblem(http.StatusRequestEntityTooLarge, "body_too_large",
 			fmt.Sprintf("Send at most %d bytes.", e.Limit))

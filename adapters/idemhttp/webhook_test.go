@@ -143,6 +143,28 @@ func TestWebhookWithoutAReadableTimeDoesNotRun(t *testing.T) {
 	}
 }
 
+// Some senders never repeat an event after a 4xx.
+func TestEachFunctionOfAWebhookCanAskForARetry(t *testing.T) {
+	t.Parallel()
+	failIn := func(name string, body []byte) error {
+		if string(body) == name {
+			return dedupe.RetryAfter(errors.New("down"), 0)
+		}
+		return nil
+	}
+	got, runs := deliver(t, &idemhttp.WebhookConfig{
+		Verify: func(_ *http.Request, b []byte) error { return failIn("verify", b) },
+		Key: idemhttp.KeyFunc(func(_ *http.Request, b []byte) (string, error) {
+			return "7", failIn("key", b)
+		}),
+		CreatedAt:        func(_ *http.Request, b []byte) (time.Time, error) { return time.Now(), failIn("time", b) },
+		FingerprintInput: func(_ *http.Request, b []byte) (any, error) { return "", failIn("input", b) },
+	}, "POST good verify", "POST good key", "POST good time", "POST good input", "POST good none")
+	if want := "500 500 500 500 204"; got != want || runs != 1 {
+		t.Errorf("got %s with %d runs, want %s with one", got, runs, want)
+	}
+}
+
 // The senders' SDKs take the request, and read its body themselves.
 func TestEachFunctionOfAWebhookCanReadTheBody(t *testing.T) {
 	t.Parallel()
