@@ -127,6 +127,43 @@ func TestBadSettingsAreRejectedWithWhatToDo(t *testing.T) {
 	}
 }
 
+func TestEachHTTPTimeoutThatWouldEndAPollIsNamed(t *testing.T) {
+	t.Parallel()
+	const short = 5 * time.Second
+	sdk := awshttp.NewBuildableClient()
+	tuned := sdk.WithTransportOptions(func(tr *http.Transport) { tr.ResponseHeaderTimeout = short })
+	for name, c := range map[string]struct {
+		client sqs.HTTPClient
+		want   []string
+	}{
+		"net/http": {
+			&http.Client{Timeout: short, Transport: &http.Transport{ResponseHeaderTimeout: short}},
+			[]string{"Timeout", "ResponseHeaderTimeout"},
+		},
+		"the SDK's transport":    {tuned.WithTimeout(time.Minute), []string{"ResponseHeaderTimeout"}},
+		"the SDK's read timeout": {sdk.WithReadTimeout(short), []string{"ReadTimeout"}},
+		"embedded":               {struct{ *awshttp.BuildableClient }{tuned}, []string{"ResponseHeaderTimeout"}},
+		"harmless timeouts": {client: &http.Client{Transport: &http.Transport{
+			TLSHandshakeTimeout: short, IdleConnTimeout: short, ResponseHeaderTimeout: 21 * time.Second,
+		}}},
+	} {
+		client := clientFor(sqs.Options{Region: "eu-west-1", HTTPClient: c.client})
+		_, err := adapter.New(client, goodURL, adapter.Config{})
+		if errors.Is(err, queue.ErrMisconfigured) != (c.want != nil) {
+			t.Errorf("%s: got %v, want problems with %v", name, err, c.want)
+			continue
+		}
+		for _, setting := range c.want {
+			if !strings.Contains(err.Error(), "client's "+setting) {
+				t.Errorf("%s: got %q, want it to name %s", name, err, setting)
+			}
+		}
+		if _, err := adapter.New(client, goodURL, adapter.Config{WaitTime: time.Second}); err != nil {
+			t.Errorf("%s: got %v with a short poll, want no error", name, err)
+		}
+	}
+}
+
 func TestNoClientIsRejected(t *testing.T) {
 	t.Parallel()
 	if _, err := adapter.New(nil, goodURL, adapter.Config{WaitTime: -1}); err == nil ||

@@ -99,7 +99,8 @@ func (q Queue) deadLetterURL(ctx context.Context) (string, error) {
 	case q.DeadLetterURL != "":
 		return q.DeadLetterURL, nil
 	}
-	home, err := sqs.New(q.Client, q.URL, sqs.Config{})
+	// It never polls, but the default WaitTime would reject a client with a short timeout.
+	home, err := sqs.New(q.Client, q.URL, sqs.Config{WaitTime: pollTimeout})
 	if err != nil {
 		return "", err
 	}
