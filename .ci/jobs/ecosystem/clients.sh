@@ -2,7 +2,8 @@
 # shellcheck shell=bash
 
 ecosystem_clients() {
-  go_test_module 'third-party routers, retrying clients and Kafka clients' tests/clients ./...
+  check 'install PostgreSQL' need_postgres
+  go_test_module 'third-party routers, retrying clients, Kafka clients, GORM and Avro' tests/clients ./...
   with_server stripe stripe_tests
   producer_tests
 }
