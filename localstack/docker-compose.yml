@@ -18,8 +18,6 @@ services:
       DYNAMODB_SHARE_DB: "1"
     volumes:
       - data:/var/lib/localstack
-      - ./ready.d:/etc/localstack/init/ready.d:ro
-      - ./bin:/opt/claimonce:ro
     healthcheck:
       # The default image has Python and no curl, LocalStack has both, floci has curl alone.
       test:

@@ -17,7 +17,7 @@ ecosystem_localstack() {
     check 'localstack/setup creates queue, dead-letter queue and table' setup_local
     check 'localstack/setup again changes nothing' setup_local
     check 'localstack/setup names what differs' setup_names_difference
-    check 'localstack/ready.d/10-claimonce.sh runs the setup program' ready_hook
+    check 'make up runs the setup program, and fails with it' make_up
     check 'examples/worker over SQS and DynamoDB: every operation took effect once' same_requests first
     for kind in -sns -fifo '-fifo -sns'; do
       # shellcheck disable=SC2086 # one word for each flag
@@ -63,9 +63,11 @@ setup_names_difference() {
   grep -q 'maxReceiveCount' <<<"$output"
 }
 
-ready_hook() {
-  CGO_ENABLED=0 go build -o "$RUN_DIR/setup" ./localstack/setup
-  CLAIMONCE_SETUP="$RUN_DIR/setup" AWS_ENDPOINT_URL=$LOCAL_ENDPOINT sh localstack/ready.d/10-claimonce.sh
+# The emulator runs already, so true stands in for Docker. Nothing listens on port 1.
+make_up() {
+  make up COMPOSE=true | grep '^queue ' || return
+  make up COMPOSE=true CLAIMONCE_EMULATOR_PORT=1 ARGS=kafka || return
+  ! make up COMPOSE=true CLAIMONCE_EMULATOR_PORT=1
 }
 
 local_worker() { # FLAG...

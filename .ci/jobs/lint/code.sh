@@ -15,6 +15,5 @@ lint_code() {
 scripts_parse() {
   local file scripts=(.ci/run .ci/*.sh .ci/lib/*.sh .ci/jobs/*/*.sh tests/tools/kafka/*.sh tests/bench/peers/*/*.sh)
   for file in "${scripts[@]}"; do bash -n "$file"; done
-  for file in localstack/ready.d/*.sh; do sh -n "$file"; done
-  if command -v shellcheck >/dev/null; then shellcheck --severity=warning "${scripts[@]}" localstack/ready.d/*.sh; fi
+  if command -v shellcheck >/dev/null; then shellcheck --severity=warning "${scripts[@]}"; fi
 }
