@@ -3,6 +3,8 @@
 import json
 import sys
 
+VARIABLES = {"$__rate_interval": "5m", "$__range": "6h", "$job": ".*", "$operation": ".*"}
+
 
 def queries(panel):
     for target in panel.get("targets", []):
@@ -17,7 +19,7 @@ def main():
     rules = []
     for panel in dashboard["panels"]:
         for expr in queries(panel):
-            for name, value in (("$__rate_interval", "5m"), ("$job", ".*"), ("$operation", ".*")):
+            for name, value in VARIABLES.items():
                 expr = expr.replace(name, value)
             rules.append({"record": "dashboard:query%d" % len(rules), "expr": expr})
     if not rules:
