@@ -56,14 +56,15 @@ extra:
 theme:
   custom_dir: theme
   font: false # With system fonts, the site needs no other host.
-  favicon: favicon.svg
+  favicon: icon.svg # build.py copies it from the console.
+  logo: icon.svg
   icon:
-    logo: lucide/circle-check
     repo: fontawesome/brands/github
   features:
     - content.code.copy
     - navigation.footer
     - navigation.sections
+    - toc.integrate # With a second sidebar, a laptop has no room for a line of code.
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default

@@ -10,6 +10,7 @@ import { test } from 'node:test';
 import { launch, open, root, screenshot } from './harness.mjs';
 
 const desktop = { width: 1440, height: 900 };
+const laptop = { width: 1280, height: 800 };
 const phone = { width: 375, height: 720 };
 
 // Each query must find its page among the first three results.
@@ -125,6 +126,16 @@ test('documentation site', async (t) => {
       assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), phone.width);
     });
   }
+
+  await t.test('no code block scrolls sideways on a laptop', async (t) => {
+    const page = await visit(t, browser, site, { viewport: laptop });
+    for (const name of ['', 'kafka', 'postgres']) {
+      await page.goto(urlOf(name));
+      const cutOff = await page.locator('article pre > code')
+        .evaluateAll((all) => all.filter((code) => code.scrollWidth > code.clientWidth).map((code) => code.innerText));
+      assert.deepEqual(cutOff, []);
+    }
+  });
 
   for (const [viewport, colorScheme] of [[desktop, 'light'], [desktop, 'dark'], [phone, 'light']]) {
     await t.test(`the home page has code and guides at ${viewport.width} pixels, ${colorScheme}`, async (t) => {

@@ -21,6 +21,7 @@ import yaml
 
 CONFIG = Path("docs/site.yml")
 THEME = Path(__file__).parent / "theme"
+LOGO = Path(__file__).resolve().parents[3] / "ops/console/assets/icon.svg"
 MERMAID_FILES = ["dist/mermaid.tiny.js", "LICENSE", "THIRD_PARTY_NOTICES"]
 ZENSICAL = [sys.executable, "-m", "zensical"]
 
@@ -106,6 +107,7 @@ class Site:
 
 def copy_theme(project, mermaid):
     shutil.copytree(THEME, project / "theme")
+    shutil.copy(LOGO, project / "theme")
     (project / "theme/mermaid").mkdir()
     for name in MERMAID_FILES:
         shutil.copy(mermaid / name, project / "theme/mermaid")
