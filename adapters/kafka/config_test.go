@@ -59,7 +59,7 @@ func TestCheckRejectsWhatCannotWork(t *testing.T) {
 				Keys: []kmsg.Key{kmsg.Metadata}, Topic: "work", Err: kerr.TopicAuthorizationFailed, Count: -1,
 			})
 			return nil
-		}, "grant the worker READ and DESCRIBE"},
+		}, "grant the worker READ and DESCRIBE_CONFIGS"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/claimonce/claimonce/internal/broker/kafkatopic"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -15,8 +16,8 @@ import (
 func (s *Source) wrapError(what string, err error) error {
 	return wrapError(what, err,
 		errorAdvice{
-			kerr.TopicAuthorizationFailed, "grant the worker READ and DESCRIBE on the topics that it consumes, " +
-				"and WRITE and DESCRIBE on those for dead letters and retries",
+			kerr.TopicAuthorizationFailed, "grant the worker READ and DESCRIBE_CONFIGS on the topics that it " +
+				"consumes, and WRITE and DESCRIBE_CONFIGS on those for dead letters and retries; " + kafkatopic.SeeACLs,
 		},
 		errorAdvice{kerr.GroupAuthorizationFailed, "grant the worker READ on the group " + s.cfg.Group},
 		errorAdvice{kerr.InvalidGroupID, "correct Config.Group"},
@@ -50,7 +51,7 @@ func wrapError(what string, err error, own ...errorAdvice) error {
 		errorAdvice{
 			kerr.ClusterAuthorizationFailed, "grant the worker WRITE on the topics for dead letters and retries",
 		},
-		errorAdvice{kerr.SaslAuthenticationFailed, "correct the user or the password in Options"},
+		errorAdvice{kerr.SaslAuthenticationFailed, "correct the user or the password, or on MSK the IAM policy"},
 		errorAdvice{kerr.UnsupportedSaslMechanism, "use a mechanism that the broker has"},
 		errorAdvice{kerr.UnknownTopicOrPartition, "create the topic, or correct its name"},
 		errorAdvice{

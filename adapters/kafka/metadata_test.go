@@ -3,6 +3,7 @@ package kafka_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"strconv"
 	"strings"
 	"testing"
@@ -10,9 +11,13 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -197,4 +202,29 @@ func TestWindowMustOutliveTheTopic(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCheckWarnsOfHiddenSettingsAndShortLivedDeadLetters(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b, err := newBroker(t.Context())
+		basetest.Must(t, err)
+		defer b.Close()
+		basetest.Must(t, b.CreateTopic("short", 1, map[string]string{"retention.ms": "60000"}))
+		b.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.DescribeConfigs}, Resource: "retry", Err: kerr.TopicAuthorizationFailed, Count: -1,
+		})
+		var log basetest.SyncBuffer
+		cfg := b.config()
+		cfg.DeadLetter = "short"
+		cfg.Retry = "retry"
+		cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		s := cfg.source()
+		basetest.Must(t, errors.Join(s.Check(t.Context()), s.Check(t.Context()), s.Close(t.Context())))
+		for _, want := range []string{`DESCRIBE_CONFIGS on it" topic=retry`, "topic=short retention=1m0s"} {
+			if strings.Count(log.String(), want) != 1 {
+				t.Errorf("got the log %s, want %q once", log.String(), want)
+			}
+		}
+	})
 }

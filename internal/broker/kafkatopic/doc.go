@@ -1,0 +1,2 @@
+// Package kafkatopic holds what a Kafka worker's startup check shares with the operator's tools.
+package kafkatopic

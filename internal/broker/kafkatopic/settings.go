@@ -1,0 +1,81 @@
+package kafkatopic
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/claimonce/claimonce/queue"
+)
+
+// Settings say how long a topic keeps its records.
+type Settings struct {
+	Reported      bool // The broker has reported the settings, which needs DESCRIBE_CONFIGS.
+	Compacted     bool
+	OnlyCompacted bool // Retention does not apply.
+	Retention     time.Duration
+}
+
+// minDeadLetterRetention lets a dead letter of Friday wait for an operator on Monday.
+const minDeadLetterRetention = 3 * 24 * time.Hour
+
+// IsShortForDeadLetters reports whether a dead letter could expire before anybody has looked at it.
+func (s Settings) IsShortForDeadLetters() bool {
+	return s.Retention > 0 && s.Retention < minDeadLetterRetention && !s.OnlyCompacted
+}
+
+// ReadSettings returns the settings by topic. It does not use kadm, which reports no topic if one of them is denied.
+func ReadSettings(ctx context.Context, client kmsg.Requestor, topics ...string) (map[string]Settings, error) {
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for _, topic := range topics {
+		r := kmsg.NewDescribeConfigsRequestResource()
+		r.ResourceType = kmsg.ConfigResourceTypeTopic
+		r.ResourceName = topic
+		req.Resources = append(req.Resources, r)
+	}
+	resp, err := req.RequestWith(ctx, client)
+	if err != nil {
+		return nil, err
+	}
+	all := map[string]Settings{}
+	for _, r := range resp.Resources {
+		switch err := kerr.ErrorForCode(r.ErrorCode); {
+		case err == nil:
+			all[r.ResourceName] = parseSettings(r.Configs)
+		case kerr.IsRetriable(err): // The broker is not ready, or does not know a new topic yet.
+			return nil, fmt.Errorf("the topic %s: %w", r.ResourceName, err)
+		}
+	}
+	return all, nil
+}
+
+func parseSettings(configs []kmsg.DescribeConfigsResponseResourceConfig) Settings {
+	s := Settings{Reported: true}
+	for _, c := range configs {
+		var value string
+		if c.Value != nil {
+			value = *c.Value
+		}
+		switch c.Name {
+		case "cleanup.policy":
+			s.Compacted = strings.Contains(value, "compact")
+			s.OnlyCompacted = value == "compact"
+		case "retention.ms":
+			s.Retention = parseRetention(value)
+		}
+	}
+	return s
+}
+
+func parseRetention(text string) time.Duration {
+	ms, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || ms < 0 || ms > int64(queue.Forever/time.Millisecond) {
+		return queue.Forever
+	}
+	return time.Duration(ms) * time.Millisecond
+}
