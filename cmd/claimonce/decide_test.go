@@ -206,6 +206,9 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 		"redrive": func(s *shop, _ *string) {
 			s.does("redrive --yes "+onSQS, exitRejected)
 			s.wantSays("redrive "+onSQS, "waits for the lookup function of “"+old+"”", "queries the same provider")
+			if out := s.does("redrive "+onSQS, 0); strings.Contains(out, "invalid dead letters") {
+				t.Errorf("got %s, want a dead letter that only waits not to be called invalid", out)
+			}
 			for _, format := range []string{"", " --json"} { // This is the preview that the operator confirms.
 				s.wantSays("redrive --invalid "+onSQS+format, "the lookup function of “"+old+"” goes to “refunds”",
 					"only if the lookup function of “refunds” queries the same provider")

@@ -23,17 +23,21 @@ import (
 // openTopics starts a Kafka in the process. The client reads the first topic.
 func openTopics(h *harness, topics ...string) (client *kgo.Client, brokers string) {
 	h.t.Helper()
+	return openCluster(h, []kfake.Opt{kfake.SeedTopics(1, topics...)}, kgo.ConsumeTopics(topics[0]))
+}
+
+func openCluster(h *harness, server []kfake.Opt, opts ...kgo.Opt) (client *kgo.Client, brokers string) {
+	h.t.Helper()
 	var net kfake.VirtualNetwork
-	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092),
-		kfake.ListenFn(net.Listen), kfake.SeedTopics(1, topics...))
+	server = append(server, kfake.NumBrokers(1), kfake.Ports(9092), kfake.ListenFn(net.Listen))
+	cluster, err := kfake.NewCluster(server...)
 	if err != nil {
 		h.t.Fatal(err)
 	}
 	h.t.Cleanup(cluster.Close)
 	h.kafka = []kgo.Opt{kgo.Dialer(net.DialContext), kgo.DisableClientMetrics()}
 	brokers = cluster.ListenAddrs()[0]
-	client, err = kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(brokers), kgo.ConsumeTopics(topics[0])},
-		h.kafka...)...)
+	client, err = kgo.NewClient(append(append(opts, kgo.SeedBrokers(brokers)), h.kafka...)...)
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -261,9 +265,30 @@ func TestRedriveOnKafkaSaysWhenItsMemoryIsFull(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		client, brokers := openTopics(h, "refunds", "refunds.dead")
 		h.produceDeadLetters(client, 3000, 32<<10)
-		out := h.does("redrive -o refund --topic refunds --dead-letters refunds.dead order-2999 --brokers "+brokers, 0)
+		out := h.does("redrive -o refund --topic refunds --dead-letters refunds.dead order-2999 --brokers "+brokers,
+			exitRejected)
 		if !strings.Contains(out, "more dead letters were not read") {
 			t.Errorf("got %s, want to be told of the other dead letters", out)
 		}
+	})
+}
+
+func TestAnotherProgramsDeadLetterStaysByDefault(t *testing.T) {
+	onCall(t, func(t *testing.T, h *harness) {
+		client, brokers := openTopics(h, "refunds", "refunds.dead")
+		envelope := &kgo.Record{
+			Topic: "refunds.dead", Value: []byte(`{"error":"timeout","original":"e30="}`),
+			Headers: []kgo.RecordHeader{{Key: queue.DefaultKeyAttribute, Value: []byte("old")}},
+		}
+		basetest.Must(t, client.ProduceSync(t.Context(), envelope).FirstErr())
+		h.produceDeadLetter(client, "order-1", deadletter.MalformedBody)
+		redrive := "redrive " + onKafka + brokers
+		onlyOurs := " --invalid --only " + deadletter.MalformedBody
+		wantTexts(t, h.does(redrive+" --yes", exitRejected), "0 to redrive", "another program wrote it", onlyOurs)
+		h.does(redrive+onlyOurs+" --yes", 0)
+		h.wantRedriven(client, "order-1")
+
+		h.wantSays(redrive+" --invalid --yes", "redrive!", "another program wrote it")
+		h.wantRedriven(client, "old")
 	})
 }

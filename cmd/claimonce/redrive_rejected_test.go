@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
 // The redrive adds attributes, so a message of the queue's full size no longer fits.
@@ -71,7 +72,10 @@ func TestRedriveOnKafkaGoesOnAfterARecordThatIsTooLargeExceptForItsKey(t *testin
 		}
 		for _, m := range [][2]string{{"a", string(large)}, {"a", "same"}, {"b", "other"}} {
 			r := &kgo.Record{Topic: "refunds.dead", Key: []byte(m[0]), Value: []byte(m[1])}
-			r.Headers = []kgo.RecordHeader{{Key: queue.DefaultKeyAttribute, Value: []byte(m[1][:1])}}
+			r.Headers = []kgo.RecordHeader{
+				{Key: queue.DefaultKeyAttribute, Value: []byte(m[1][:1])},
+				{Key: deadletter.AttributeReason, Value: []byte(deadletter.Exhausted)},
+			}
 			if err := client.ProduceSync(t.Context(), r).FirstErr(); err != nil {
 				t.Fatal(err)
 			}

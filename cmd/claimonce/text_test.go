@@ -59,7 +59,8 @@ func TestATenantCannotSteerTheTerminal(t *testing.T) {
 func TestADeadLetterCannotSteerTheTerminal(t *testing.T) {
 	var out strings.Builder
 	deadLetters := []triage.DeadLetter{{Message: &queue.Message{DeadLetterReason: hostile}, Explanation: hostile}}
-	if err := (&app{stdout: &out}).printDeadLetters(deadLetters, triage.RedriveOptions{}, time.Time{}); err != nil {
+	batch := &triage.DeadLetterBatch{DeadLetters: deadLetters}
+	if err := (&app{stdout: &out}).printDeadLetters(batch, triage.RedriveOptions{}, time.Time{}); err != nil {
 		t.Fatal(err)
 	}
 	wantHarmless(t, out.String())

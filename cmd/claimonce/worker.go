@@ -35,8 +35,25 @@ func (a *app) addKafkaFlags(cmd *cobra.Command, k *queueflags.KafkaFlags, topicH
 	f.StringSliceVar(&k.Brokers, "brokers", nil, "`addresses` of Kafka brokers, as in kafka-1.example.com:9092")
 	f.StringSliceVar(&k.Topics, "topic", nil, topicHelp)
 	f.BoolVar(&k.TLS, "tls", false, "connect to Kafka with TLS; --sasl-user requires it, except on localhost")
+	f.StringVar(&k.CAFile, "tls-ca", "", "PEM `file` of the brokers' private CA; implies --tls")
+	f.StringVar(&k.CertFile, "tls-cert", "", "PEM `file` of a client certificate for Kafka; implies --tls")
+	f.StringVar(&k.KeyFile, "tls-key", "", "PEM `file` of that certificate's private key")
 	f.StringVar(&k.User, "sasl-user", "", "Kafka user `name`; the password comes from $CLAIMONCE_KAFKA_PASSWORD")
-	f.StringVar(&k.SASLMechanism, "sasl-mechanism", "PLAIN", "SASL `name`: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
+	f.StringVar(&k.SASLMechanism, "sasl-mechanism", "",
+		"SASL `name`: PLAIN (the default), SCRAM-SHA-256, SCRAM-SHA-512 or AWS_MSK_IAM")
+}
+
+// loadKafkaCredentials prepares the login that the validated flags ask for.
+func (a *app) loadKafkaCredentials(ctx context.Context, k *queueflags.KafkaFlags) error {
+	if err := k.LoadCredentials(); err != nil {
+		return usageErrorf("%w", err)
+	}
+	if !k.UsesIAM() {
+		return nil
+	}
+	cfg, err := a.loadAWSConfig(ctx, "KAFKA")
+	k.AWSCredentials = cfg.Credentials
+	return err
 }
 
 func addRenamedTopicFlag(cmd *cobra.Command, k *queueflags.KafkaFlags) {
@@ -44,13 +61,13 @@ func addRenamedTopicFlag(cmd *cobra.Command, k *queueflags.KafkaFlags) {
 		"`old=new` sends the dead letters of a Kafka topic that is gone to one in --topic")
 }
 
-// connectToWorkerBroker checks the worker's flags, and adds an SQS client if they need one.
+// connectToWorkerBroker checks the worker's flags, and adds an SQS client or Kafka's credentials.
 func (a *app) connectToWorkerBroker(ctx context.Context, w *queueflags.WorkerSettings) error {
 	if err := w.Validate(); err != nil {
 		return usageErrorf("%w", err)
 	}
 	if w.Queue == "" {
-		return nil
+		return a.loadKafkaCredentials(ctx, &w.Kafka)
 	}
 	cfg, err := a.loadAWSConfig(ctx, "SQS")
 	if err == nil {

@@ -26,6 +26,9 @@ type Redriver struct {
 	// DestinationOf returns a dead letter's own destination. Its error tells an operator why it must stay.
 	// If it is nil, every dead letter goes to Name.
 	DestinationOf func(m *queue.Message) (string, error)
+	// Count returns about how many dead letters there are, including those that anybody holds. The tools compare it
+	// with what they have received. If it is nil, they take silence for the end of the queue.
+	Count func(ctx context.Context) (int64, error)
 	// Send copies a dead letter to its destination, then acks it. The copy must keep the message's age and
 	// carry m.Identity.
 	Send        func(ctx context.Context, m *queue.Message) error

@@ -31,10 +31,11 @@ type deadLetterListPage struct {
 
 type dlqView struct {
 	queueDepthResult
-	ByReason  map[string][]deadLetter
-	HeldBy    string
-	HeldUntil time.Time
-	FIFO      bool
+	ByReason     map[string][]deadLetter
+	HeldBy       string
+	HeldUntil    time.Time
+	FIFO         bool
+	UnreadNotice string
 }
 
 func (c *Console) showDeadLetters(ctx context.Context, req authorizedRequest) (pageResponse, error) {
@@ -43,7 +44,13 @@ func (c *Console) showDeadLetters(ctx context.Context, req authorizedRequest) (p
 	for _, state := range s.Queues {
 		dlq := c.dlqBatches[state.Name]
 		dlq.mu.Lock()
-		q := dlqView{state, map[string][]deadLetter{}, dlq.heldBy, dlq.heldUntil, dlq.batch != nil && dlq.batch.FIFO}
+		q := dlqView{
+			queueDepthResult: state, ByReason: map[string][]deadLetter{}, HeldBy: dlq.heldBy, HeldUntil: dlq.heldUntil,
+			FIFO: dlq.batch != nil && dlq.batch.FIFO,
+		}
+		if dlq.batch != nil || state.Name == p.EmptyQueue { // Otherwise the last poll is out of date.
+			q.UnreadNotice = dlq.unreadNotice
+		}
 		for _, l := range dlq.deadLetters {
 			l.Proposal = c.pendingRedriveProposal(l) // a redrive that waits for a second operator's approval
 			q.ByReason[l.DeadLetterReason()] = append(q.ByReason[l.DeadLetterReason()], l)

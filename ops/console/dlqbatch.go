@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
@@ -38,6 +39,7 @@ type receivedDLQBatch struct {
 	heldBy       string
 	heldUntil    time.Time
 	releaseTimer *time.Timer
+	unreadNotice string // what the last poll has missed, or ""
 }
 
 type deadLetter struct {
@@ -62,6 +64,9 @@ func (l deadLetter) IsSafeToRedrive() bool {
 func (l deadLetter) DeadLetterReason() string {
 	if l.WasMovedBySQS() {
 		return "Moved by SQS"
+	}
+	if l.IsForeign() {
+		return "Written by another program"
 	}
 	return cmp.Or(bytesPreviewOf([]byte(l.Message.DeadLetterReason), maxReasonBytes).Text, "Moved by the broker")
 }
@@ -134,6 +139,7 @@ func (c *Console) fillDLQBatch(ctx context.Context, req authorizedRequest, dlq *
 		return err
 	}
 	dlq.batch = batch
+	dlq.unreadNotice = describeUnread(batch)
 	dlq.heldBy = req.Name
 	dlq.heldUntil = cmp.Or(batch.HeldUntil, time.Now().Add(maxHoldTime))
 	for _, l := range batch.DeadLetters {
@@ -151,6 +157,19 @@ func (c *Console) fillDLQBatch(ctx context.Context, req authorizedRequest, dlq *
 		return dlq.release(ctx)
 	}
 	return nil
+}
+
+func describeUnread(batch *triage.DeadLetterBatch) string {
+	read := fmt.Sprintf("The poll read %d of about %d dead letters. ", batch.Received(), batch.Received()+batch.Unread)
+	switch {
+	case batch.CountErr != nil:
+		return "The dead letters cannot be counted, so the poll may have missed some."
+	case batch.Unread == 0:
+		return ""
+	case len(batch.DeadLetters) >= maxDeadLetters:
+		return read + "The console shows no more at a time."
+	}
+	return read + "Another console or command may hold the rest. After a redrive, the count can lag by a minute."
 }
 
 func (c *Console) releaseDeadLetters(

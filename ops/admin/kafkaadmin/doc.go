@@ -5,8 +5,8 @@
 // Kafka cannot delete a single record, so a redriven dead letter stays in its topic. A consumer group of its own
 // remembers which dead letters went back. Two operators who poll at the same time share that group's partitions.
 //
-// Counting needs Describe on all topics and both groups. A redrive needs Read on the dead-letter topic and the redrive
-// group, and Write on each destination.
+// Counting needs Describe on all topics and both groups. Looking at dead letters needs Read on their topic and on the
+// redrive group. Only a redrive needs Write, on each destination.
 //
 // This package's API is not promised: any release may change it.
 package kafkaadmin

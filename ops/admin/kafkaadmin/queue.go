@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/internal/broker/kafkatopic"
 	"github.com/claimonce/claimonce/internal/broker/offsets"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/queue"
@@ -74,7 +75,7 @@ func (q Queue) OpenRedriver(context.Context) (*admin.Redriver, error) {
 	dead := kafka.Topic(q.Config.DeadLetter, kafka.Config{
 		Brokers: q.Config.Brokers, Options: q.Config.Options, Logger: q.Config.Logger,
 		Group: q.redriveConsumerGroup(), Order: kafka.OrderNone, MaxRecords: maxHeldMessages,
-		DeadLetter: q.Topic, // This makes the source check that it may write to the first topic.
+		DeadLetter: q.Topic, // Each source needs one, but this source writes no dead letters.
 	})
 	to := func(m *queue.Message) (string, error) { return q.redriveTargetTopic(dead.OriginalTopic(m)) }
 	send := func(ctx context.Context, m *queue.Message) error {
@@ -82,24 +83,42 @@ func (q Queue) OpenRedriver(context.Context) (*admin.Redriver, error) {
 		if err != nil {
 			return fmt.Errorf("kafkaadmin: redrive message %s: %w", m.ID, err)
 		}
-		return dead.Redrive(ctx, m, topic, q.formerTopicNames(topic)...)
+		err = dead.Redrive(ctx, m, topic, q.formerTopicNames(topic)...)
+		return withOperatorAdvice(err, "WRITE on the topic "+topic)
 	}
-	name := strings.Join(q.topics(), ", ")
+	acls := fmt.Sprintf("READ on the topic %s and the group %s, and DESCRIBE on the topic %s",
+		q.Config.DeadLetter, q.redriveConsumerGroup(), q.Topic)
 	return &admin.Redriver{
-		Name: name, DeadLetters: sourceWithUnreadCount{dead}, JoinTimeout: joinTimeout, DestinationOf: to, Send: send,
+		Name: strings.Join(q.topics(), ", "), DeadLetters: operatorSource{dead, acls}, JoinTimeout: joinTimeout,
+		DestinationOf: to, Send: send,
+		Count: func(ctx context.Context) (int64, error) { return q.countDeadLetters(ctx, dead.Partitions()) },
 	}, nil
 }
 
-// sourceWithUnreadCount lets a redrive warn that more dead letters are left. A source whose memory is full stops
-// delivering, which would otherwise look like the end of the topic.
-type sourceWithUnreadCount struct{ *kafka.Source }
+// An operatorSource names the ACLs that an operator needs to read dead letters.
+type operatorSource struct {
+	*kafka.Source
 
-// Unread returns about how many dead letters the source has not fetched.
-func (c sourceWithUnreadCount) Unread() (n int64) {
-	for _, p := range c.Partitions() {
-		n += p.Lag - int64(p.Unfinished)
+	acls string
+}
+
+// Receive implements [queue.Source].
+func (s operatorSource) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+	messages, err := s.Source.Receive(ctx, limit)
+	return messages, withOperatorAdvice(err, s.acls)
+}
+
+// withOperatorAdvice replaces the source's advice on ACLs. That is meant for a worker, which needs the reverse.
+func withOperatorAdvice(err error, acls string) error {
+	for _, denied := range []error{
+		kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed,
+	} {
+		if errors.Is(err, denied) {
+			return fmt.Errorf("kafkaadmin: %w: %w; grant this user %s; %s",
+				queue.ErrMisconfigured, denied, acls, kafkatopic.SeeACLs)
+		}
 	}
-	return n
+	return err
 }
 
 // redriveTargetTopic returns the topic for a dead letter that came from origin.
@@ -136,10 +155,9 @@ func (q Queue) Depth(ctx context.Context) (admin.QueueDepth, error) {
 	if err := q.validate(); err != nil {
 		return depth, err
 	}
-	opts := append(slices.Clip(q.Config.Options), kgo.SeedBrokers(q.Config.Brokers...), kgo.DisableClientMetrics())
-	admin, err := kadm.NewOptClient(opts...)
+	admin, err := q.newAdminClient()
 	if err != nil {
-		return depth, fmt.Errorf("kafkaadmin: %w", err)
+		return depth, err
 	}
 	defer admin.Close()
 	depth.DeadLetters, err = countUnacked(ctx, admin, q.redriveConsumerGroup(), q.Config.DeadLetter)
@@ -149,11 +167,29 @@ func (q Queue) Depth(ctx context.Context) (admin.QueueDepth, error) {
 	return depth, err
 }
 
+func (q Queue) newAdminClient() (*kadm.Client, error) {
+	opts := append(slices.Clip(q.Config.Options), kgo.SeedBrokers(q.Config.Brokers...), kgo.DisableClientMetrics())
+	admin, err := kadm.NewOptClient(opts...)
+	if err != nil {
+		return nil, fmt.Errorf("kafkaadmin: %w", err)
+	}
+	return admin, nil
+}
+
+func (q Queue) countDeadLetters(ctx context.Context, assigned []kafka.Partition) (int64, error) {
+	admin, err := q.newAdminClient()
+	if err != nil {
+		return 0, err
+	}
+	defer admin.Close()
+	return countUnackedInTopic(ctx, admin, q.redriveConsumerGroup(), q.Config.DeadLetter, assigned)
+}
+
 // countUnacked counts the messages that the group has not finished. That can be less than its lag: one unfinished
 // message holds the committed offset back, and the commit's metadata lists the finished offsets beyond it.
 func countUnacked(ctx context.Context, admin *kadm.Client, group string, topics ...string) (sum int64, _ error) {
 	for _, topic := range topics {
-		n, err := countUnackedInTopic(ctx, admin, group, topic)
+		n, err := countUnackedInTopic(ctx, admin, group, topic, nil)
 		if err != nil {
 			return -1, err
 		}
@@ -162,7 +198,11 @@ func countUnacked(ctx context.Context, admin *kadm.Client, group string, topics 
 	return sum, nil
 }
 
-func countUnackedInTopic(ctx context.Context, admin *kadm.Client, group, topic string) (n int64, _ error) {
+// countUnackedInTopic prefers a source's own count for its assigned partitions. Only a reader knows which offsets hold
+// no message, such as those of a transaction's marker.
+func countUnackedInTopic(
+	ctx context.Context, admin *kadm.Client, group, topic string, assigned []kafka.Partition,
+) (n int64, _ error) {
 	failed := func(err error) (int64, error) {
 		return -1, fmt.Errorf("kafkaadmin: count the topic %s for the group %s: %w", topic, group, err)
 	}
@@ -180,9 +220,15 @@ func countUnackedInTopic(ctx context.Context, admin *kadm.Client, group, topic s
 		return failed(err)
 	}
 	for partition, end := range ends[topic] {
+		start := starts[topic][partition].Offset
+		i := slices.IndexFunc(assigned, func(p kafka.Partition) bool { return p.Partition == partition })
+		if i >= 0 && assigned[i].Position >= start {
+			n += assigned[i].Lag + max(0, end.Offset-assigned[i].End)
+			continue
+		}
 		c, _ := commits.Lookup(topic, partition)
 		finished, _ := offsets.DecodeMetadata(c.Metadata, topics[topic].ID, c.At)
-		n += offsets.New(c.At, finished).UnreadCount(starts[topic][partition].Offset, end.Offset)
+		n += offsets.New(c.At, finished).UnreadCount(start, end.Offset)
 	}
 	return n, nil
 }

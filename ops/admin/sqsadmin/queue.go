@@ -39,27 +39,33 @@ const (
 	maxRetention = 14 * 24 * time.Hour
 )
 
+const (
+	visible = types.QueueAttributeNameApproximateNumberOfMessages
+	delayed = types.QueueAttributeNameApproximateNumberOfMessagesDelayed
+	hidden  = types.QueueAttributeNameApproximateNumberOfMessagesNotVisible
+)
+
 // Depth implements [admin.Queue] with two GetQueueAttributes calls. DeadLetters includes messages that somebody holds.
 func (q Queue) Depth(ctx context.Context) (admin.QueueDepth, error) {
-	const (
-		visible = types.QueueAttributeNameApproximateNumberOfMessages
-		delayed = types.QueueAttributeNameApproximateNumberOfMessagesDelayed
-		hidden  = types.QueueAttributeNameApproximateNumberOfMessagesNotVisible
-	)
 	deadURL, err := q.deadLetterURL(ctx)
 	if err != nil {
 		return admin.QueueDepth{}, err
 	}
 	home, err := sqsconfig.GetAttributes(ctx, q.Client, q.URL)
-	dead, deadErr := sqsconfig.GetAttributes(ctx, q.Client, deadURL)
+	dead, deadErr := q.countDeadLetters(ctx, deadURL)
 	if err = cmp.Or(err, deadErr); err != nil {
 		return admin.QueueDepth{}, fmt.Errorf("sqsadmin: count the messages of %s: %w", path.Base(q.URL), err)
 	}
 	return admin.QueueDepth{
 		Waiting:     int64(home.Int(visible) + home.Int(delayed)),
 		InFlight:    int64(home.Int(hidden)),
-		DeadLetters: int64(dead.Int(visible) + dead.Int(hidden)),
+		DeadLetters: dead,
 	}, nil
+}
+
+func (q Queue) countDeadLetters(ctx context.Context, deadURL string) (int64, error) {
+	dead, err := sqsconfig.GetAttributes(ctx, q.Client, deadURL)
+	return int64(dead.Int(visible) + dead.Int(hidden)), err
 }
 
 // OpenRedriver implements [admin.Queue].
@@ -88,7 +94,8 @@ func (q Queue) OpenRedriver(ctx context.Context) (*admin.Redriver, error) {
 	}
 	return &admin.Redriver{
 		Name: path.Base(q.URL), DeadLetters: dead, HoldTime: holdTime, FIFO: fifo,
-		Send: func(ctx context.Context, m *queue.Message) error { return dead.Redrive(ctx, m, q.URL) },
+		Count: func(ctx context.Context) (int64, error) { return q.countDeadLetters(ctx, deadURL) },
+		Send:  func(ctx context.Context, m *queue.Message) error { return dead.Redrive(ctx, m, q.URL) },
 	}, nil
 }
 

@@ -32,5 +32,9 @@ func (q Queue) OpenRedriver(context.Context) (*admin.Redriver, error) {
 		}
 		return explain("redrive", dead.move(ctx, d, q.Queue, d.headersOfCopy(m.Identity)))
 	}
-	return &admin.Redriver{Name: q.Queue, DeadLetters: dead, Send: send, HoldTime: hold}, nil
+	count := func(ctx context.Context) (int64, error) {
+		depth, err := q.Depth(ctx)
+		return depth.DeadLetters, err
+	}
+	return &admin.Redriver{Name: q.Queue, DeadLetters: dead, Count: count, Send: send, HoldTime: hold}, nil
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/lambda"
 
-	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/queueflags"
 	"github.com/claimonce/claimonce/consumer"
@@ -76,6 +75,9 @@ func (c *checker) run(ctx context.Context) {
 		return
 	}
 	c.addErrors(cons.Check(ctx))
+	if c.Worker.Queue == "" {
+		c.checkKafka(ctx)
+	}
 	c.checkClockSkew(engine.FromClient(cons.Dedupe()).Rules().MaxClockSkew)
 	c.checkStore(ctx, cons.Dedupe())
 	if c.SampleMessages && c.Worker.Queue == "" {
@@ -112,10 +114,7 @@ func (c *checker) stubConsumerConfig(source queue.Source) consumer.Config {
 // openSource opens the worker's source. On SQS it also checks the queues.
 func (c *checker) openSource(ctx context.Context) (queue.Source, error) {
 	if c.Worker.Queue == "" {
-		for _, topic := range c.Worker.Kafka.Topics {
-			c.markChecked("the topic " + topic + " and its dead letters")
-		}
-		return kafka.Topic(c.Worker.Kafka.Topics[0], c.Worker.KafkaConfig("claimonce-doctor")), nil
+		return c.openTopic(), nil
 	}
 	url, cfg, err := c.Worker.SQSConfig(ctx)
 	if err != nil {

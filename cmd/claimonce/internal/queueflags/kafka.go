@@ -1,19 +1,16 @@
 package queueflags
 
 import (
-	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"slices"
 	"strings"
-	"syscall"
-	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/sasl/plain"
-	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/ops/admin"
@@ -22,17 +19,27 @@ import (
 
 // KafkaFlags says where a topic is and how to sign in.
 type KafkaFlags struct {
-	Brokers                       []string
-	Topics                        []string
-	RenamedTopics                 []string // each as old=new
-	Group, RedriveGroup           string
+	Brokers             []string
+	Topics              []string
+	RenamedTopics       []string // each as old=new
+	Group, RedriveGroup string
+
 	TLS                           bool
+	CAFile, CertFile, KeyFile     string
 	User, Password, SASLMechanism string
-	ExtraOpts                     []kgo.Opt // tests set a dialer
+	AWSCredentials                aws.CredentialsProvider // required if UsesIAM
+	ExtraOpts                     []kgo.Opt               // tests set a dialer
+
+	// LoadCredentials reads these from their files.
+	rootCAs      *x509.CertPool
+	certificates []tls.Certificate
 }
 
-// ErrNeedsTLS means that a password would leave this machine unencrypted.
-var ErrNeedsTLS = errors.New("--sasl-user would expose the password on its way to another machine: add --tls")
+// IsSet reports whether any flag for Kafka was given.
+func (k *KafkaFlags) IsSet() bool {
+	return len(k.Brokers)+len(k.Topics)+len(k.RenamedTopics) > 0 || k.usesTLS() ||
+		k.Group+k.RedriveGroup+k.KeyFile+k.User+k.SASLMechanism != ""
+}
 
 // Validate finds missing and unsafe flags.
 func (k *KafkaFlags) Validate(deadLetters string) error {
@@ -65,25 +72,20 @@ func (k *KafkaFlags) renamedTopicMap() map[string]string {
 
 // ValidateConnection is the part of Validate that is about reaching the brokers.
 func (k *KafkaFlags) ValidateConnection() error {
-	switch {
-	case len(k.Brokers) == 0:
+	if len(k.Brokers) == 0 {
 		return errors.New("name a Kafka broker with --brokers, as in localhost:9092")
-	case k.User != "" && k.sasl() == nil:
-		return fmt.Errorf("--sasl-mechanism is %q; use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512", k.SASLMechanism)
-	case k.User != "" && !k.TLS && slices.ContainsFunc(k.Brokers, isRemoteAddress):
-		return ErrNeedsTLS
 	}
-	return nil
+	return k.validateLogin()
 }
 
-// NewClient returns a client without a consumer group. Call ValidateConnection first.
+// NewClient returns a client without a consumer group. Call LoadCredentials first.
 func (k *KafkaFlags) NewClient() (*kgo.Client, error) {
 	opts := append(k.clientOptions(), kgo.SeedBrokers(k.Brokers...), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.AllowIdempotentProduceCancellation())
 	return kgo.NewClient(opts...)
 }
 
-// KafkaConfig returns the configuration of the worker's source, in the given group. Call Validate first.
+// KafkaConfig returns the configuration of the worker's source, in the given group. Call LoadCredentials first.
 func (s *WorkerSettings) KafkaConfig(group string) kafka.Config {
 	return kafka.Config{
 		Brokers: s.Kafka.Brokers, Group: group, DeadLetter: s.DeadLetterQueue, MoreTopics: s.Kafka.Topics[1:],
@@ -98,47 +100,4 @@ func (s *WorkerSettings) kafkaQueue(logger *slog.Logger) admin.Queue {
 		Topic: s.Kafka.Topics[0], Config: cfg, RenamedTopics: s.Kafka.renamedTopicMap(),
 		RedriveGroup: s.Kafka.RedriveGroup,
 	}
-}
-
-func (k *KafkaFlags) clientOptions() (opts []kgo.Opt) {
-	if k.TLS {
-		opts = append(opts, kgo.DialTLS())
-	} else if k.User != "" {
-		opts = append(opts, kgo.Dialer(dialLocalOnly))
-	}
-	if k.User != "" {
-		opts = append(opts, k.sasl())
-	}
-	return append(opts, k.ExtraOpts...)
-}
-
-func (k *KafkaFlags) sasl() kgo.Opt {
-	switch strings.ToUpper(k.SASLMechanism) {
-	case "", "PLAIN":
-		return kgo.SASL(plain.Auth{User: k.User, Pass: k.Password}.AsMechanism())
-	case "SCRAM-SHA-256":
-		return kgo.SASL(scram.Auth{User: k.User, Pass: k.Password}.AsSha256Mechanism())
-	case "SCRAM-SHA-512":
-		return kgo.SASL(scram.Auth{User: k.User, Pass: k.Password}.AsSha512Mechanism())
-	}
-	return nil
-}
-
-func isRemoteAddress(address string) bool {
-	host, _, err := net.SplitHostPort(address)
-	if err != nil { // The port is optional.
-		host = strings.Trim(address, "[]")
-	}
-	return host != "localhost" && !net.ParseIP(host).IsLoopback()
-}
-
-// dialLocalOnly checks every connection, because a local broker can name brokers on other machines.
-func dialLocalOnly(ctx context.Context, network, address string) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: 10 * time.Second, Control: func(_, resolved string, _ syscall.RawConn) error {
-		if isRemoteAddress(resolved) {
-			return ErrNeedsTLS
-		}
-		return nil
-	}}
-	return dialer.DialContext(ctx, network, address)
 }

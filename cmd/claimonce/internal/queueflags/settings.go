@@ -42,8 +42,12 @@ func (s *WorkerSettings) Scope() triage.Scope {
 
 // HasBroker reports whether any flag names a queue, a topic or a broker.
 func (s *WorkerSettings) HasBroker() bool {
-	return s.Queue+s.DeadLetterQueue != "" || len(s.Kafka.Topics) > 0 || len(s.Kafka.Brokers) > 0
+	return s.Queue+s.DeadLetterQueue != "" || s.Kafka.IsSet()
 }
+
+// ErrTwoBrokers means that flags for SQS and for Kafka were mixed.
+var ErrTwoBrokers = errors.New("--queue is for SQS, and --brokers, --topic and the flags for groups, TLS and SASL " +
+	"are for Kafka: use one of them")
 
 // Validate finds missing and contradictory flags. It makes no call.
 func (s *WorkerSettings) Validate() error {
@@ -57,8 +61,8 @@ func (s *WorkerSettings) Validate() error {
 		return errors.New("set --queue for SQS, or --brokers, --topic and --dead-letters for Kafka")
 	case s.Queue == "":
 		return s.Kafka.Validate(s.DeadLetterQueue)
-	case len(s.Kafka.Topics) > 0 || len(s.Kafka.Brokers) > 0 || len(s.Kafka.RenamedTopics) > 0:
-		return errors.New("--queue is for SQS, and --brokers and --topic are for Kafka: use one of them")
+	case s.Kafka.IsSet():
+		return ErrTwoBrokers
 	}
 	return nil
 }

@@ -1,0 +1,128 @@
+package queueflags
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl"
+	saslaws "github.com/twmb/franz-go/pkg/sasl/aws"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+)
+
+const mechanismIAM = "AWS_MSK_IAM"
+
+// ErrNeedsTLS means that a password would leave this machine unencrypted.
+var ErrNeedsTLS = errors.New("--sasl-user would expose the password on its way to another machine: add --tls")
+
+// UsesIAM reports whether the login needs AWSCredentials.
+func (k *KafkaFlags) UsesIAM() bool { return strings.EqualFold(k.SASLMechanism, mechanismIAM) }
+
+func (k *KafkaFlags) usesTLS() bool {
+	return k.TLS || k.CAFile != "" || k.CertFile != "" || k.UsesIAM()
+}
+
+func (k *KafkaFlags) validateLogin() error {
+	switch {
+	case (k.CertFile == "") != (k.KeyFile == ""):
+		return errors.New("a client certificate needs --tls-cert and --tls-key: give both, even if they are one file")
+	case k.mechanism() == nil:
+		return fmt.Errorf("--sasl-mechanism is %q; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or AWS_MSK_IAM",
+			k.SASLMechanism)
+	case k.UsesIAM() && k.User != "":
+		return errors.New("AWS_MSK_IAM logs in with your AWS credentials: leave out --sasl-user")
+	case !k.UsesIAM() && k.SASLMechanism != "" && k.User == "":
+		return fmt.Errorf("--sasl-mechanism %s needs --sasl-user", k.SASLMechanism)
+	case k.User != "" && !k.usesTLS() && slices.ContainsFunc(k.Brokers, isRemoteAddress):
+		return ErrNeedsTLS
+	}
+	return nil
+}
+
+// LoadCredentials reads the certificates, and makes sure that a user has a password. Call ValidateConnection first.
+func (k *KafkaFlags) LoadCredentials() error {
+	if k.User != "" && k.Password == "" {
+		return errors.New("--sasl-user needs a password: set CLAIMONCE_KAFKA_PASSWORD")
+	}
+	if k.CAFile != "" {
+		pem, err := os.ReadFile(k.CAFile)
+		if err != nil {
+			return fmt.Errorf("--tls-ca: %w", err)
+		}
+		k.rootCAs = x509.NewCertPool()
+		if !k.rootCAs.AppendCertsFromPEM(pem) {
+			return fmt.Errorf("--tls-ca: %s has no PEM certificate; convert a Java truststore first", k.CAFile)
+		}
+	}
+	if k.CertFile != "" {
+		certificate, err := tls.LoadX509KeyPair(k.CertFile, k.KeyFile)
+		if err != nil {
+			return fmt.Errorf("--tls-cert and --tls-key: %w; both must be PEM files without a passphrase", err)
+		}
+		k.certificates = []tls.Certificate{certificate}
+	}
+	return nil
+}
+
+func (k *KafkaFlags) clientOptions() (opts []kgo.Opt) {
+	if k.usesTLS() {
+		cfg := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: k.rootCAs, Certificates: k.certificates}
+		opts = append(opts, kgo.DialTLSConfig(cfg))
+	} else if k.User != "" {
+		opts = append(opts, kgo.Dialer(dialLocalOnly))
+	}
+	if k.User != "" || k.UsesIAM() {
+		opts = append(opts, kgo.SASL(k.mechanism()))
+	}
+	return append(opts, k.ExtraOpts...)
+}
+
+// mechanism returns nil if the name is unknown.
+func (k *KafkaFlags) mechanism() sasl.Mechanism {
+	switch strings.ToUpper(k.SASLMechanism) {
+	case "", "PLAIN":
+		return plain.Auth{User: k.User, Pass: k.Password}.AsMechanism()
+	case "SCRAM-SHA-256":
+		return scram.Auth{User: k.User, Pass: k.Password}.AsSha256Mechanism()
+	case "SCRAM-SHA-512":
+		return scram.Auth{User: k.User, Pass: k.Password}.AsSha512Mechanism()
+	case mechanismIAM:
+		return saslaws.ManagedStreamingIAM(k.retrieveIAMAuth)
+	}
+	return nil
+}
+
+// retrieveIAMAuth runs at each login, because a console can outlive a role's credentials.
+func (k *KafkaFlags) retrieveIAMAuth(ctx context.Context) (saslaws.Auth, error) {
+	c, err := k.AWSCredentials.Retrieve(ctx)
+	return saslaws.Auth{AccessKey: c.AccessKeyID, SecretKey: c.SecretAccessKey, SessionToken: c.SessionToken}, err
+}
+
+func isRemoteAddress(address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil { // The port is optional.
+		host = strings.Trim(address, "[]")
+	}
+	return host != "localhost" && !net.ParseIP(host).IsLoopback()
+}
+
+// dialLocalOnly checks every connection, because a local broker can name brokers on other machines.
+func dialLocalOnly(ctx context.Context, network, address string) (net.Conn, error) {
+	dialer := net.Dialer{Timeout: 10 * time.Second, Control: func(_, resolved string, _ syscall.RawConn) error {
+		if isRemoteAddress(resolved) {
+			return ErrNeedsTLS
+		}
+		return nil
+	}}
+	return dialer.DialContext(ctx, network, address)
+}

@@ -1,0 +1,87 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/triage"
+)
+
+// This file tells the operator about dead letters that the queue has counted, but that a command could not read.
+
+const (
+	// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_GetQueueAttributes.html
+	sqsCountLag     = time.Minute
+	recountInterval = 2 * time.Second
+)
+
+// awaitSQSCount gives the count time to fall, because it may still include the messages of the last redrive.
+func (a *app) awaitSQSCount(ctx context.Context, filter triage.DeadLetterFilter, batch *triage.DeadLetterBatch) {
+	if !hasMissedDeadLetters(filter, batch) {
+		return
+	}
+	fmt.Fprintf(a.stderr, "SQS counts %d more dead letters than arrived; waiting up to a minute, as its count lags\n",
+		batch.Unread)
+	end := time.Now().Add(sqsCountLag)
+	for batch.Unread > 0 && time.Now().Before(end) && backoff.Sleep(ctx, recountInterval) {
+		batch.Recount(ctx)
+	}
+}
+
+// hasMissedDeadLetters reports whether dead letters are unread, although the command should have reached them.
+func hasMissedDeadLetters(filter triage.DeadLetterFilter, batch *triage.DeadLetterBatch) bool {
+	lacks := func(key string) bool {
+		return !slices.ContainsFunc(batch.DeadLetters, func(l triage.DeadLetter) bool {
+			return l.Record.Key.ID == key || l.Record.Key.StoreID() == key
+		})
+	}
+	switch {
+	case batch.Unread == 0, len(batch.DeadLetters) >= filter.Limit:
+		return false
+	case len(filter.Keys) > 0:
+		return slices.ContainsFunc(filter.Keys, lacks)
+	case batch.FIFO: // The batch's own dead letters hide the rest of their groups.
+		return len(batch.DeadLetters) == 0
+	}
+	return true
+}
+
+// reportUnread returns an error if the command is incomplete, and otherwise only prints what it has not seen.
+func (a *app) reportUnread(filter triage.DeadLetterFilter, batch *triage.DeadLetterBatch) error {
+	if batch.CountErr != nil {
+		err := fmt.Errorf("the dead letters cannot be counted, so some may have been missed: %w", batch.CountErr)
+		if batch.Received() == 0 {
+			return err
+		}
+		a.warn(err)
+	}
+	read := fmt.Sprintf("read %d of about %d", batch.Received(), batch.Received()+batch.Unread)
+	if hasMissedDeadLetters(filter, batch) {
+		return rejectedErrorf("more dead letters were not read (%s): %s", read, adviceForUnread(batch))
+	}
+	if batch.Unread > 0 {
+		fmt.Fprintln(a.stderr, read, "dead letters")
+	}
+	return nil
+}
+
+func adviceForUnread(batch *triage.DeadLetterBatch) string {
+	const held = "a console or another command may hold them; run this again when it has finished"
+	switch {
+	case batch.HeldUntil.IsZero(): // Kafka has no visibility timeout.
+		return held + "; see docs/kafka.md#many-dead-letters"
+	case batch.FIFO && batch.Received() > 0:
+		return "they may wait behind the others of their groups, or " + held
+	}
+	return held + ", or after 15 minutes if it was killed"
+}
+
+func describeEmptyBatch(batch *triage.DeadLetterBatch) string {
+	if batch.Unread > 0 || batch.CountErr != nil {
+		return "nothing to show, but there may be dead letters"
+	}
+	return "no dead letters found"
+}

@@ -1,0 +1,113 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/queue/deadletter"
+)
+
+const onKafka = "-o refund --topic refunds --dead-letters refunds.dead --brokers "
+
+// addDeadLetter puts a message straight into the dead-letter queue.
+func (s *shop) addDeadLetter(id string) {
+	s.t.Helper()
+	s.does("send --queue refunds-dlq -o refund "+id+" 1", 0)
+}
+
+func TestDeadLettersThatAnotherToolHoldsAreReported(t *testing.T) {
+	for name, open := range map[string]func(*harness) (flags string){
+		"SQS": func(h *harness) string {
+			openShop(h).addDeadLetter("order-1")
+			return onSQS
+		},
+		"Kafka": func(h *harness) string {
+			client, brokers := openTopics(h, "refunds", "refunds.dead")
+			h.produceDeadLetter(client, "order-1", deadletter.Exhausted)
+			return onKafka + brokers
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onCall(t, func(t *testing.T, h *harness) {
+				flags := open(h)
+				h.console("--decide "+flags, func(first consoletest.BrowserPage) {
+					first.Get("deadletters").Submit("Poll for messages").WantHTML("order-1").WantAbsent("of about")
+					for _, command := range []string{"dead-letters ", "redrive --yes "} {
+						out := h.does(command+flags, exitRejected)
+						if !strings.Contains(out, "read 0 of about 1") || strings.Contains(out, "letters found") {
+							t.Errorf("got %s, want to be told of the held dead letter", out)
+						}
+					}
+					h.console("--decide "+flags, func(second consoletest.BrowserPage) {
+						second.Get("deadletters").Submit("Poll for messages").WantText("read 0 of about 1")
+					})
+				})
+				h.does("redrive --yes "+flags, 0)
+				h.wantSays("dead-letters "+flags, "no dead letters found")
+			})
+		})
+	}
+}
+
+func TestARedriveSendsWhatItCanReadAndFailsForTheRest(t *testing.T) {
+	onCall(t, func(t *testing.T, h *harness) {
+		s := openShop(h)
+		s.addDeadLetter("held")
+		h.console("--decide "+onSQS, func(b consoletest.BrowserPage) {
+			b.Get("deadletters").Submit("Poll for messages")
+			s.addDeadLetter("order-1")
+			s.addDeadLetter("order-2")
+			h.wantSays("redrive order-1 --yes "+onSQS, "redriven to refunds: 1") // It has found its only key.
+			wantTexts(t, h.does("redrive --yes "+onSQS, exitRejected), "redriven to refunds: 1", "read 1 of about 2")
+		})
+	})
+}
+
+func TestALaggingCountOfSQSFailsNoRedrive(t *testing.T) {
+	onCall(t, func(_ *testing.T, h *harness) {
+		openShop(h).addDeadLetter("order-1")
+		start := time.Now()
+		h.rewriteResponse = func(_ http.Header, body []byte) []byte {
+			if time.Since(start) > time.Minute {
+				return body
+			}
+			return bytes.ReplaceAll(body, []byte(`NotVisible":"`), []byte(`NotVisible":"5`))
+		}
+		h.wantSays("redrive --yes "+onSQS, "waiting up to a minute", "redriven to refunds: 1")
+	})
+}
+
+func TestTransactionMarkersAreNoUnreadDeadLetters(t *testing.T) {
+	onCall(t, func(t *testing.T, h *harness) {
+		topics := []kfake.Opt{kfake.SeedTopics(1, "refunds", "refunds.dead")}
+		client, brokers := openCluster(h, topics, kgo.TransactionalID("old-consumer"))
+		for _, end := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
+			basetest.Must(t, client.BeginTransaction())
+			h.produceDeadLetter(client, "order-1", deadletter.Exhausted)
+			basetest.Must(t, client.EndTransaction(t.Context(), end))
+		}
+		for range 2 { // The second run starts from a commit.
+			h.wantSays("dead-letters "+onKafka+brokers, "1 to redrive")
+		}
+	})
+}
+
+func TestASilentBrokerIsNoEmptyTopic(t *testing.T) {
+	onCall(t, func(t *testing.T, h *harness) {
+		h.kafka = []kgo.Opt{kgo.Dialer(func(ctx context.Context, _, _ string) (net.Conn, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})}
+		wantTexts(t, h.does("dead-letters "+onKafka+"localhost:1", exitFailed), "cannot be counted")
+	})
+}
