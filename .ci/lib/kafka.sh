@@ -1,7 +1,7 @@
 # Apache Kafka for a part; tests/tools/kafka says what it is like. In a part:
 #
 #   check 'install Kafka' need_kafka || return
-#   if check 'start Kafka' start_kafka 1; then
+#   if check 'start Kafka' start_kafka --nodes 1; then
 #     eval "$(kafka_variables)"
 #     ...
 #   fi
@@ -15,9 +15,9 @@ need_kafka() {
 
 need_java() { { command -v java && command -v mvn; } >/dev/null || apt_install default-jre-headless maven; }
 
-start_kafka() { # NODES
+start_kafka() { # OPTION...
   local port
-  kafka_command up --nodes "$1" >/dev/null || return 1
+  kafka_command up "$@" >/dev/null || return 1
   for port in $(kafka_variables | grep -o '127\.0\.0\.1:[0-9]*' | cut -d : -f 2); do
     loopback_only Kafka "$port" || return 1
   done

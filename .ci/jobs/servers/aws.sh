@@ -21,7 +21,7 @@ quick_tests_on_ministack() { # URL
 aws_packages() {
   integration_packages '*_test.go' | grep -vxF -f <(
     postgres_packages
-    printf '%s\n' ./adapters/kafka ./tests/{chaos/{kafkachaos,killtest,lambda},compat/languages,deploy}
+    printf '%s\n' ./adapters/kafka ./tests/{chaos/{kafkachaos,killtest,lambda},compat/languages,deploy,kafkaacl}
   )
 }
 

@@ -9,9 +9,11 @@ case $DIR in /*) ;; *) DIR=$PWD/$DIR ;; esac
 . "$HERE/node.sh"
 # shellcheck source=tests/tools/kafka/process.sh
 . "$HERE/process.sh"
+# shellcheck source=tests/tools/kafka/tls.sh
+. "$HERE/tls.sh"
 
 usage() {
-  printf 'usage: kafka.sh up [--nodes 1|3] | down | start N | stop N | kill N | pause N | resume N | status\n' >&2
+  printf 'usage: kafka.sh up [--nodes 1|3 | --tls] | down | {start|stop|kill|pause|resume} N | status\n' >&2
   return 2
 }
 
@@ -31,8 +33,13 @@ main() {
 }
 
 up() {
-  local nodes=1 jars base node cluster
-  if [ "${1:-}" = --nodes ]; then nodes=${2:-}; elif [ $# -gt 0 ]; then usage; fi
+  local nodes=1 tls_ports=0 jars base node cluster
+  case $#:${1:-} in
+    0:) ;;
+    1:--tls) tls_ports=2 ;;
+    2:--nodes) nodes=$2 ;;
+    *) usage ;;
+  esac
   case $nodes in 1 | 3) ;; *) usage ;; esac
   if [ -e "$DIR/base" ]; then
     printf 'there is a cluster in %s already; its variables: kafka.sh status, its end: kafka.sh down\n' "$DIR" >&2
@@ -40,7 +47,7 @@ up() {
   fi
   command -v java >/dev/null || { printf 'Java 17 or newer is needed to run Kafka\n' >&2; return 1; }
   jars=$(bash "$HERE/install.sh")
-  base=$(free_ports "$((3 * nodes))" ${CLAIMONCE_KAFKA_PORT:+"$CLAIMONCE_KAFKA_PORT"})
+  base=$(free_ports "$((3 * nodes + tls_ports))" ${CLAIMONCE_KAFKA_PORT:+"$CLAIMONCE_KAFKA_PORT"})
   mkdir -p "$DIR"
   trap down EXIT # nothing of a start that failed stays behind
   printf '%d\n' "$base" >"$DIR/base"
@@ -49,6 +56,7 @@ up() {
   for ((node = 1; node <= nodes; node++)); do
     mkdir "$DIR/node$node"
     node_properties "$DIR/node$node" "$base" "$node" "$nodes" >"$DIR/node$node/server.properties"
+    [ "$tls_ports" -eq 0 ] || enable_tls "$DIR/node$node" "$base"
     format "$node" "$cluster"
   done
   for ((node = 1; node <= nodes; node++)); do launch "$node"; done
@@ -90,6 +98,7 @@ exports() {
   printf 'export CLAIMONCE_KAFKA_BROKERS=%s\n' "${plain#,}"
   printf 'export CLAIMONCE_KAFKA_SASL_BROKERS=%s\n' "${sasl#,}"
   printf 'export CLAIMONCE_KAFKA_DIR=%q\n' "$DIR"
+  [ ! -d "$DIR/node1/tls" ] || tls_exports "$DIR/node1" "$base"
 }
 
 # free_ports N [FIRST] prints the first of N free ports in a row. Unless told which, it looks below those that the

@@ -1,0 +1,202 @@
+//go:build integration
+
+package kafkaacl_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/cookiejar"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/subprocess"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+const (
+	exitFailed     = 1
+	exitIncomplete = 3
+)
+
+// One refund passes through the retry topic and the dead-letter topic, and is paid after a redrive.
+func TestTheACLsOfTheGuideAreEnough(t *testing.T) {
+	s := newShop(t)
+	s.startWorker()
+	s.run("operator", "send order-1 {}", 0)
+	s.awaitRecord(s.retries)
+	s.awaitRecord(s.deadLetters)
+
+	for user, flags := range map[string]string{"worker": " --as-worker --sample", "viewer": "", "operator": ""} {
+		out := s.run(user, "doctor --group "+s.group+flags, 0, "the topic "+s.deadLetters, "the group "+s.group)
+		wantAbsent(t, out, "not checked", "no offsets")
+	}
+	s.run("worker", "doctor --as-worker", 0, "(--group)")
+	s.run("worker", "doctor --as-worker --group other", exitFailed, "READ on the group other")
+	s.run("worker", "dead-letters", exitFailed, "grant this user READ on the topic "+s.deadLetters)
+	s.run("viewer", "dead-letters --redrive-group other", exitFailed, "and the group other")
+	s.run("viewer", "dead-letters", 0, "order-1", "1 to redrive")
+	s.run("viewer", "redrive --yes", exitFailed, "grant this user WRITE on the topic "+s.topic)
+
+	s.pollInConsole("viewer", func() {})
+	s.pollInConsole("operator", func() { s.run("viewer", "dead-letters", exitIncomplete, "read 0 of about 1") })
+
+	s.providerIsUp.Store(true)
+	s.run("operator", "redrive --yes", 0, "redriven to "+s.topic+": 1")
+	s.await("the refund is paid", func() bool { return s.payments.Load() > 0 })
+	s.run("operator", "dead-letters", 0, "no dead letters found")
+	basetest.WantEqual(t, "payments", s.payments.Load(), 1)
+	wantAbsent(t, s.log.String(), "AUTHORIZATION", "DESCRIBE_CONFIGS")
+}
+
+// A shop has a table, a worker and the built command line.
+type shop struct {
+	*cluster
+
+	program      string
+	log          basetest.SyncBuffer
+	providerIsUp atomic.Bool
+	payments     atomic.Int64
+}
+
+func newShop(t *testing.T) *shop {
+	t.Helper()
+	s := &shop{cluster: newCluster(t), program: filepath.Join(t.TempDir(), "claimonce")}
+	mustRun(t, "go", "-C", "../../cmd/claimonce", "build", "-o", s.program)
+	aws := httptest.NewServer(awstest.New())
+	t.Cleanup(aws.Close)
+	basetest.SetIsolatedAWSEnv(t, map[string]string{
+		"AWS_ENDPOINT_URL": aws.URL, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
+	})
+	t.Setenv("CLAIMONCE_KAFKA_PASSWORD", password)
+	t.Setenv("XDG_STATE_HOME", t.TempDir())
+	mustRun(t, s.program, "table", "create")
+
+	// If this test runs under nohup, its commands must not inherit that.
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	t.Cleanup(func() { signal.Stop(hangups) })
+	return s
+}
+
+func mustRun(t *testing.T, program string, args ...string) {
+	t.Helper()
+	if out, err := exec.CommandContext(t.Context(), program, args...).CombinedOutput(); err != nil {
+		t.Fatalf("%s %s: %v\n%s", program, args, err, out)
+	}
+}
+
+func (s *shop) startWorker() {
+	const longEnoughForRetryTopic = 65 * time.Second
+	worker, err := consumer.New(consumer.Config{
+		Operation: "refund", Source: kafka.Topic(s.topic, s.workerConfig()), Store: dynamo.Table("claimonce"),
+		Handler: consumer.Job(s.refund), Recovery: dedupe.AtLeastOnce(), Dedupe: dedupe.Config{MaxAttempts: 2},
+		Backoff: longEnoughForRetryTopic,
+		Logger:  slog.New(slog.NewTextHandler(io.MultiWriter(&s.log, s.t.Output()), nil)),
+	})
+	basetest.Must(s.t, err)
+	basetest.Must(s.t, worker.Check(s.t.Context()))
+	var running sync.WaitGroup
+	s.t.Cleanup(running.Wait)
+	running.Go(func() {
+		if err := worker.Run(s.t.Context()); err != nil {
+			s.t.Errorf("the worker has failed: %v", err)
+		}
+	})
+}
+
+func (s *shop) refund(context.Context, any) error {
+	if !s.providerIsUp.Load() {
+		return errors.New("the provider is down")
+	}
+	s.payments.Add(1)
+	return nil
+}
+
+func (s *shop) command(user, line string) *exec.Cmd {
+	args := slices.Concat(strings.Fields(line), loginFlags(user), []string{"-o", "refund", "--topic", s.topic})
+	if args[0] != "send" {
+		args = append(args, "--dead-letters", s.deadLetters)
+	}
+	return exec.CommandContext(s.t.Context(), s.program, args...)
+}
+
+func (s *shop) run(user, line string, wantCode int, wantTexts ...string) string {
+	s.t.Helper()
+	cmd := s.command(user, line)
+	out, err := cmd.CombinedOutput()
+	s.t.Logf("%s$ claimonce %s\n%s", user, line, out)
+	if cmd.ProcessState.ExitCode() != wantCode {
+		s.t.Errorf("got %v, want the exit code %d", err, wantCode)
+	}
+	wantPresent(s.t, string(out), wantTexts...)
+	wantAbsent(s.t, string(out), password)
+	return string(out)
+}
+
+// pollInConsole holds the dead letter while meanwhile runs. Then its terminal hangs up, which must release it.
+func (s *shop) pollInConsole(user string, meanwhile func()) {
+	s.t.Helper()
+	console := subprocess.StartInTest(s.t, s.command(user, "console --decide --group "+s.group))
+	signIn, err := console.ReadLine()
+	basetest.Must(s.t, err)
+	home, _, _ := strings.Cut(signIn, "?")
+	jar, err := cookiejar.New(nil)
+	basetest.Must(s.t, err)
+	browser := &http.Client{Jar: jar}
+	wantAbsent(s.t, s.request(browser, http.MethodGet, signIn, ""), "AUTHORIZATION")
+	page := s.request(browser, http.MethodPost, home+"poll", "queue=refund")
+	wantPresent(s.t, page, "order-1")
+	wantAbsent(s.t, page, "AUTHORIZATION")
+	meanwhile()
+	basetest.Must(s.t, console.Signal(syscall.SIGHUP))
+	basetest.Must(s.t, console.Wait())
+}
+
+func (s *shop) request(browser *http.Client, method, url, form string) string {
+	s.t.Helper()
+	req, err := http.NewRequestWithContext(s.t.Context(), method, url, strings.NewReader(form))
+	basetest.Must(s.t, err)
+	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	resp, err := browser.Do(req)
+	basetest.Must(s.t, err)
+	page, err := io.ReadAll(resp.Body)
+	basetest.Must(s.t, errors.Join(err, resp.Body.Close()))
+	basetest.WantEqual(s.t, "the status of "+url, resp.StatusCode, http.StatusOK)
+	return string(page)
+}
+
+func wantPresent(t *testing.T, got string, texts ...string) {
+	t.Helper()
+	for _, text := range texts {
+		if !strings.Contains(got, text) {
+			t.Errorf("got %s, want %q", got, text)
+		}
+	}
+}
+
+func wantAbsent(t *testing.T, got string, texts ...string) {
+	t.Helper()
+	for _, text := range texts {
+		if strings.Contains(got, text) {
+			t.Errorf("got %s, want no %q", got, text)
+		}
+	}
+}
