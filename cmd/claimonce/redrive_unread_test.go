@@ -69,6 +69,11 @@ func TestARedriveSendsWhatItCanReadAndFailsForTheRest(t *testing.T) {
 			s.addDeadLetter("order-2")
 			h.wantSays("redrive order-1 --yes "+onSQS, "redriven to refunds: 1") // It has found its only key.
 			wantTexts(t, h.does("redrive --yes "+onSQS, exitRejected), "redriven to refunds: 1", "read 1 of about 2")
+
+			ctx, cancel := context.WithTimeout(t.Context(), sqsCountLag/2)
+			defer cancel()
+			code, _, _ := h.runIn(ctx, "dead-letters "+onSQS)
+			basetest.WantEqual(t, "the exit code after an interrupt", code, exitInterrupted)
 		})
 	})
 }
