@@ -56,7 +56,7 @@ func (s *Service) claimRow(ctx context.Context, o Order) (state string, ours boo
 
 var (
 	errOldRow  = errors.New("the old code has left this order pending; ask the provider, and update its row")
-	errSettled = errors.New("somebody else has settled this order's row")
+	errSettled = errors.New("somebody else has settled this order's row; if that is right, terminate the operation")
 )
 
 func (s *Service) handle(ctx context.Context, op *dedupe.Operation, o Order) (string, error) {

@@ -46,6 +46,6 @@ func (s *Service) Charge(ctx context.Context, o Order) error {
 }
 
 func (s *Service) setState(ctx context.Context, o Order, state string) error {
-	_, err := s.db.Exec(ctx, `UPDATE payments SET state = $2 WHERE order_id = $1`, o.ID, state)
+	_, err := s.db.Exec(ctx, `UPDATE payments SET state = $2 WHERE order_id = $1 AND state = 'pending'`, o.ID, state)
 	return err
 }
