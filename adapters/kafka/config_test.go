@@ -221,7 +221,7 @@ func TestReceiveSaysWhatToDo(t *testing.T) {
 		},
 		"protocol": {
 			kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Err: kerr.InconsistentGroupProtocol, Count: -1},
-			"name the balancer that the others have",
+			"keep the group, because a new one repeats old work",
 		},
 		"topic": {
 			kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Err: kerr.TopicAuthorizationFailed, Count: -1},

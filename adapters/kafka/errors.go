@@ -22,8 +22,9 @@ func (s *Source) wrapError(what string, err error) error {
 		errorAdvice{kerr.GroupAuthorizationFailed, "grant the worker READ on the group " + s.cfg.Group},
 		errorAdvice{kerr.InvalidGroupID, "correct Config.Group"},
 		errorAdvice{
-			kerr.InconsistentGroupProtocol, "all members of the group must use one protocol: " +
-				"name the balancer that the others have in Config.Options, or use a group of its own",
+			kerr.InconsistentGroupProtocol, "another member of the group has another balancer; " +
+				"stop your old consumers and wait for their session timeout, or give all workers the same balancer; " +
+				"keep the group, because a new one repeats old work",
 		},
 		errorAdvice{
 			kerr.FencedInstanceID, "another worker has the same kgo.InstanceID: give each its own; " +
