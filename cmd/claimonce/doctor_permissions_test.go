@@ -41,7 +41,7 @@ func TestDoctorFindsEachMissingPermission(t *testing.T) {
 		{call: "ReceiveMessage", flags: "--sample", permission: "sqs:ReceiveMessage", wrong: true},
 		{call: "ChangeMessageVisibility", permission: "sqs:ChangeMessageVisibility", wrong: true},
 		{call: "DeleteMessage", flags: asWorker, permission: "sqs:DeleteMessage", wrong: true},
-		{call: "SendMessage", flags: asWorker, permission: "sqs:SendMessage", wrong: true},
+		{call: "SendMessage", flags: asWorker, permission: "sqs:SendMessage"},
 		{call: "GetQueueAttributes", queue: "refunds-dlq", permission: "sqs:GetQueueAttributes"},
 	} {
 		t.Run(strings.TrimSpace(c.call+" "+c.flags), func(t *testing.T) {

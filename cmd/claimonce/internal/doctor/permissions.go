@@ -29,8 +29,11 @@ func (c *checker) reportIfDenied(err error, isError bool, on, consequence string
 		return permission != ""
 	}
 	fix := "grant it to whoever runs doctor"
-	if isError {
+	switch {
+	case isError:
 		fix = "grant it to the worker, or run doctor with the worker's credentials"
+	case c.AsWorker:
+		fix = "grant it to the worker"
 	}
 	c.Findings = append(c.Findings, Finding{isError, problem, fix})
 	return true
@@ -94,5 +97,5 @@ func (c *checker) checkSQSPermissions(ctx context.Context, url, deadURL string) 
 	_, err = c.Worker.SQS.SendMessage(ctx, &awssqs.SendMessageInput{
 		QueueUrl: &deadURL, MessageBody: aws.String("\x01"), DelaySeconds: 901,
 	})
-	c.reportIfDenied(err, true, "its dead-letter queue", "SQS must move each dead letter, which then has no reason")
+	c.reportIfDenied(err, false, "its dead-letter queue", "SQS must move each dead letter, which then has no reason")
 }
