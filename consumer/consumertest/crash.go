@@ -19,8 +19,8 @@ import (
 //		}
 //	})
 //
-// It crashes before and after each write to the store, and during and after each step. Further runs lose the response to
-// each commit, and let each step return dedupe.Unavailable once, without calling its function.
+// It crashes before and after each write to the store, and during and after each step. Further runs lose the response
+// to each commit, and let each step return dedupe.Unavailable once, without calling its function.
 //
 // Make your fake providers inside test, and count their side effects at its end. They must act the same way in every
 // run, and test must not call t.Parallel. A correct handler can end as [Unknown]: under dedupe.AtMostOnce, or if a step

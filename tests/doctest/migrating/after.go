@@ -32,13 +32,15 @@ func (s *Service) config() consumer.Config {
 	return cfg
 }
 
-// Run replaces the receive loop. End ctx on SIGTERM, and wait until Run returns.
+// Run replaces the receive loop.
+//
+//nolint:contextcheck // Database makes no call.
 func (s *Service) Run(ctx context.Context) error {
 	records := postgres.Database(os.Getenv("CLAIMONCE_POSTGRES"))
 	go records.RunSweeper(ctx, slog.Default()) // It deletes expired records.
 	cfg := s.config()
 	cfg.Store = records
-	return consumer.Run(ctx, cfg)
+	return consumer.Run(ctx, cfg) // It replaces your receive loop. End ctx on SIGTERM, and wait until it returns.
 }
 
 // Labels tell an operator what to search for at the provider. They are stored as plain text.
