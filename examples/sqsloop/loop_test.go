@@ -138,9 +138,11 @@ func TestConsumerWithANewFieldTakesOverFromTheLoop(t *testing.T) {
 
 		source, err := sqs.New(h.sqs, h.queue, sqs.Config{DeadLetterURL: h.deadLetters})
 		h.must(err)
-		pay := consumer.JSON(func(context.Context, *dedupe.Operation, wider) (string, error) {
-			h.calls++
-			return "re_2", nil
+		pay := consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ wider) (string, error) {
+			return dedupe.Step(ctx, op, "refund", func(context.Context, string) (string, error) {
+				h.calls++
+				return "re_2", nil
+			})
 		})
 		w, err := consumer.New(consumer.Config{
 			Operation: "refund", Source: source, Store: h.store, Handler: pay, Recovery: dedupe.AtMostOnce(),

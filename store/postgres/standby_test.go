@@ -317,7 +317,7 @@ func TestStepRunsAgainAfterABeginThatTheStandbyMissed(t *testing.T) {
 			return provider.payInStep(ctx, op)
 		})
 	})
-	if _, err := o.do(t, key, provider.pay); err != nil || provider.payments != 1 {
+	if _, err := o.do(t, key, provider.payInStep); err != nil || provider.payments != 1 {
 		t.Errorf("got error %v and %d payments, want 1 payment", err, provider.payments)
 	}
 }
