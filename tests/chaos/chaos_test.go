@@ -1,0 +1,31 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+)
+
+func TestVerdictWaitsForAnUnknownOutcomeInAnyShard(t *testing.T) {
+	t.Parallel()
+	timeOut := func(context.Context, *dedupe.Operation) (int, error) { return 0, errors.New("timeout") }
+	for _, id := range []string{"a", "b", "c"} {
+		synctest.Test(t, func(t *testing.T) {
+			s := testbed{store: emptyTable(t)}
+			if !s.isAttentionIndexEmpty(t.Context()) {
+				t.Fatal("a new table has a record that needs attention")
+			}
+			cfg := dedupe.Config{Logger: slog.New(slog.DiscardHandler)}
+			client := dedupetest.NewClient(t, s.store, dedupe.AtMostOnce(), cfg)
+			_, err := dedupetest.Do(t.Context(), client, dedupe.Key{Operation: "refund", ID: id}, []byte(`{}`), timeOut)
+			if s.isAttentionIndexEmpty(t.Context()) {
+				t.Errorf("key %s: nothing needs attention after %v", id, err)
+			}
+		})
+	}
+}
