@@ -283,12 +283,12 @@ func (m *mix) excuseLocked(c *scope) time.Duration {
 // awayLocked returns how long the limits of F4 let a message stay in the broker after it went back.
 func (m *mix) awayLocked(c *scope) time.Duration {
 	switch {
+	case c.requeued && !m.fitsParkedLimit(m.backlogs()): // An overflow can wait longer than a failed attempt.
+		return beyondParkedLimit
 	case m.hasFailingBank():
 		return max(m.longestBackoff(), afterARestart)
 	case !c.requeued:
 		return 0
-	case !m.fitsParkedLimit(m.backlogs()):
-		return beyondParkedLimit
 	case m.restarts > 0 && m.over == overFIFO && m.fault.hitsStore() && len(c.leases) > 0:
 		return m.visibility() // The stop has abandoned a head, and the rest of its group must not overtake it.
 	case m.restarts > 0:
