@@ -49,9 +49,10 @@ func TestBacklogKeepsHandlersBusy(t *testing.T) {
 func TestEmptyHandlersReachTheLimitOfTheirTwoWrites(t *testing.T) {
 	t.Parallel()
 	const sqsCall, write = 20 * time.Millisecond, 5 * time.Millisecond
+	// The result varies with the order of goroutines. With a short backlog, it can miss the target by chance.
+	const n = 12800
 	for _, workers := range []int{16, 64} {
 		withHarness(t, harnessConfig{heavy: workers > 16}, func(w *harness) {
-			n := 200 * workers
 			w.add(n, 0, "")
 			w.undelay()
 			ofSQS := awstest.Delay("", sqsCall/2, sqsCall/2)
