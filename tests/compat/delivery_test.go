@@ -41,6 +41,7 @@ type delivery struct {
 	Name, Via, Settings string
 	To, Body            string // To is a queue, a topic or a URL.
 	Headers             map[string]string
+	Step                string   // the name of the handler's step; the default is "pay"
 	Owner               string   // of the record that a dead letter names
 	Responses           []string // of the provider, before it accepts
 	Want                []string
@@ -89,7 +90,7 @@ func (d *delivery) client() dedupe.Config {
 }
 
 func (d *delivery) pay(ctx context.Context, op *dedupe.Operation) (string, error) {
-	id, err := dedupe.Step(ctx, op, "pay", func(_ context.Context, key string) (string, error) {
+	id, err := dedupe.Step(ctx, op, cmp.Or(d.Step, "pay"), func(_ context.Context, key string) (string, error) {
 		if d.notef("provider key %s", key); len(d.Responses) == 0 {
 			return "ok", nil
 		}
@@ -276,6 +277,12 @@ func (d *delivery) consume(t *testing.T, source queue.Source) {
 	if strings.HasSuffix(d.Settings, "bytes") {
 		cfg.Handler = consumer.Decode(func(*queue.Message) (int, error) { return 0, nil },
 			func(ctx context.Context, op *dedupe.Operation, _ int) (string, error) { return d.pay(ctx, op) })
+	}
+	if d.Settings == "Call" {
+		cfg.Handler = consumer.Call(func(_ context.Context, key string, _ any) (string, error) {
+			d.notef("provider key %s", key)
+			return "ok", nil
+		})
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	defer time.AfterFunc(20*time.Second, stop).Stop()
