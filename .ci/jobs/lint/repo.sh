@@ -10,7 +10,7 @@ lint_repo() {
   check "the library's go.mod replaces nothing" test -z "$(grep '^replace' go.mod)"
   check 'every go.mod and go.sum is tidy' in_each_module tidy
   check 'modules are what go.sum says' go mod verify
-  check 'no Go file over 500 lines' short_files
+  check 'no Go file has over 500 lines, excluding comments' short_files
   check 'tests sleep in fake time only' sleep_in_bubbles
   check 'tests that start processes have a build tag' processes_tagged
   check 'no build constraint hides a test from CI' known_constraints
@@ -60,9 +60,10 @@ locks_neutral() {
 # Anybody could register this address before the first release.
 no_download() { ! git grep -nE '(go (get|install)|git clone) .*github\.com[/]claimonce'; }
 
+# Comment lines are not counted, so that nobody shortens an explanation to pass this check.
 short_files() {
   local long
-  long=$(git ls-files -z '*.go' | xargs -0 -r wc -l | awk '$1 > 500 && $2 != "total"')
+  long=$(git grep -c -v '^[[:space:]]*//' -- '*.go' | awk -F : '$2 > 500')
   [ -z "$long" ] || { printf 'split by subject:\n%s\n' "$long" && return 1; }
 }
 
