@@ -69,6 +69,34 @@ func TestBacklogOutlastsAnOutage(t *testing.T) {
 	}
 }
 
+// Near the receive limit, a message that overflows the parked pool is delayed by up to an hour. The worker therefore
+// keeps its messages during a short outage. With tenants it does so for only two minutes, to let other tenants through.
+func TestLargeBacklogRecoversQuicklyFromShortOutage(t *testing.T) {
+	t.Parallel()
+	const messages = 10_000
+	for _, c := range []struct {
+		name    string
+		tenants bool
+		lasts   time.Duration
+	}{
+		{"ten minutes", false, 10 * time.Minute},
+		{"one minute for three tenants", true, time.Minute},
+	} {
+		cfg := harnessConfig{maxReceives: 3, visibility: 30, tenants: c.tenants, heavy: true}
+		inCase(t, "outage of "+c.name+", 10,000 messages, 3 receives", cfg, func(w *harness) {
+			w.downUntil(c.lasts)
+			w.add(messages, payment, kinds("away", 3)...)
+			w.start(1, consumer.Config{})
+			for w.left() > 0 && w.now() < c.lasts+2*time.Hour {
+				time.Sleep(10 * time.Second)
+			}
+			w.atMost("minutes for the backlog", (w.now() - c.lasts).Minutes(), 5)
+			w.atMost("dead letters", float64(w.deadLetters()), 0)
+			w.locked(func() { w.atLeast("messages completed", float64(len(w.runs)), messages) })
+		})
+	}
+}
+
 // A success must not make the worker believe that an unavailable message is at fault.
 func TestOutageBesideSuccessesCostsNothing(t *testing.T) {
 	t.Parallel()

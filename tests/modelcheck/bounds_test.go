@@ -23,12 +23,18 @@ func bounds(r row) []modelcheck.Scenario {
 	return append(r.smallPayout(), r.scenario(w))
 }
 
-// withOneStep repeats each scenario whose Call is recorded by its claim,
-// with a handler that must write that step record itself.
-func withOneStep(scenarios []modelcheck.Scenario) []modelcheck.Scenario {
+// withOtherHandlers repeats a scenario with a second kind of handler, if the rules treat the two kinds differently.
+func withOtherHandlers(scenarios []modelcheck.Scenario) []modelcheck.Scenario {
 	for _, w := range scenarios {
-		if w.Mode == store.RerunUnlessStarted && !w.Payout {
+		switch {
+		case w.Payout:
+		// A Call's claim starts its step, whereas any other handler needs a separate write.
+		case w.Mode == store.RerunUnlessStarted:
 			w.OneStep = true
+			scenarios = append(scenarios, w)
+		// A job never runs again after a crash, whereas a Call does if its step has not started.
+		case w.Mode == store.NoRerun && w.Provider == modelcheck.IgnoresKeys:
+			w.Call = true
 			scenarios = append(scenarios, w)
 		}
 	}

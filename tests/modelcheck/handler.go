@@ -126,7 +126,7 @@ func (m *model) returnFromHandler(s *worldState, i int, v eventKind, end stepOut
 // isJob reports whether the scenario's handler has its effect without a step. It needs none if the effect commits in
 // one transaction with the record, or if a single call is never rerun after a crash.
 func (s *Scenario) isJob() bool {
-	return s.Provider == Transaction || !s.Payout && s.Mode == store.NoRerun && s.Provider == IgnoresKeys
+	return s.Provider == Transaction || !s.Payout && !s.Call && s.Mode == store.NoRerun && s.Provider == IgnoresKeys
 }
 
 // handlerKind returns the kind of handler that the real client would store in the record. It tells the rules whether

@@ -28,7 +28,7 @@ func TestGuarantees(t *testing.T) {
 	for i, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			t.Parallel()
-			for _, w := range withOneStep(bounds(r)) {
+			for _, w := range withOtherHandlers(bounds(r)) {
 				states[i] += r.check(t, w)
 			}
 			verdict := r.verdict()

@@ -98,10 +98,18 @@ func mutants() []mutant {
 		terminatedMutants())
 }
 
-// callMutants break the step record that the claim of a Call writes.
-// Only a worker that relies on that step record shows the fault.
+// callMutants break the rules that rely on the step record of a Call.
 func callMutants() []mutant {
 	return []mutant{{
+		name: "under AtMostOnce, a Call runs again although its step has started", breaks: modelcheck.EffectAtMostOnce,
+		mode: store.NoRerun, providerKind: modelcheck.IgnoresKeys,
+		with: func(w *modelcheck.Scenario) { w.Call = true },
+		before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
+			if is[rules.Claim](*ev) && rec.State == store.StateInProgress {
+				rec.Steps = nil
+			}
+		},
+	}, {
 		name: "a renewal erases the step record of a claim", breaks: modelcheck.EffectAtMostOnce,
 		mode: store.RerunUnlessStarted, providerKind: modelcheck.IgnoresKeys,
 		after: func(rec record, ev event, _ time.Time, d *rules.Decision) {

@@ -43,6 +43,7 @@ type Scenario struct {
 	FastOnes bool // clocks may be fast by the tolerated margin, maxClockSkew
 	Payout   bool // the handler has two steps, and a third that compensates a decline
 	OneStep  bool // the handler has one step, which its claim does not record as it would for a consumer.Call
+	Call     bool // the handler is a consumer.Call, even where a job without steps would be safe
 
 	Workers     uint8 // at most three
 	Deliveries  uint8 // for each worker

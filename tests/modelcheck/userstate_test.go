@@ -26,7 +26,7 @@ func checkStates(stateOf modelcheck.StateFunc, seen map[rules.State]bool) string
 		if !testing.Short() && !basetest.Race {
 			scenarios = append(scenarios, r.withOperators(small(r.mode, r.providerKind)))
 		}
-		for _, w := range withOneStep(scenarios) {
+		for _, w := range withOtherHandlers(scenarios) {
 			if broken := modelcheck.CheckStates(w, stateOf, seen); broken != "" {
 				return r.name + ": " + broken
 			}
