@@ -4,6 +4,7 @@ Every test and subtest counts once. These count as failures too, although go tes
 
 - A test that skips, unless package basetest has left it to the nightly run. Subtests may skip, because the contract
   suites list a server's known differences that way.
+- A test whose subtests all skip, unless they are left to the nightly run.
 - A run in which no test passed, or a test binary that exits without calling m.Run.
 - A run that failed outside its tests, for example in the compiler.
 """
@@ -19,6 +20,7 @@ def tally(events, status):
     """Returns how often each result occurred, and the failures that are no failed test."""
     results = collections.Counter()
     output = collections.defaultdict(list)
+    subtest_skips = collections.defaultdict(list)  # For each test, whether each of its subtests skipped.
     problems = []
     tested = set()
     for event in events:
@@ -31,12 +33,16 @@ def tally(events, status):
         tested.add(event["Package"])
         name = event["Package"] + " " + event["Test"]
         action = event["Action"]
+        skipped = action == "skip" and NIGHTLY not in "".join(output[name])
+        if "/" in event["Test"] and action in ("pass", "fail", "skip"):
+            subtest_skips[event["Package"], event["Test"].split("/")[0]].append(skipped)
         if action == "output":
             output[name].append(event["Output"])
-        elif action == "skip" and "/" not in event["Test"] and NIGHTLY not in "".join(output[name]):
+        elif skipped and "/" not in event["Test"]:
             problems.append("%s must not skip:\n%s" % (name, "".join(output[name])))
         else:
             results[action] += 1
+    problems += ["%s %s skipped all its subtests" % suite for suite, skips in subtest_skips.items() if all(skips)]
     if not results["fail"]:
         if status != 0:
             problems.append("exit %d without a failed test" % status)

@@ -30,7 +30,11 @@ class Tally(unittest.TestCase):
         self.assertEqual(failures(events + test("TestC", "skip")), 1)
 
     def test_a_subtest_may_skip(self):
-        self.assertEqual(failures(test("TestA/known", "skip") + PASSED), 0)
+        self.assertEqual(failures(test("TestA/known", "skip") + test("TestA/other", "pass") + PASSED), 0)
+
+    def test_a_suite_fails_if_all_its_subtests_skip(self):
+        self.assertEqual(failures(test("TestA/one", "skip") + test("TestA/two", "skip") + PASSED), 1)
+        self.assertEqual(failures(test("TestA/one", "skip", NIGHTLY) + PASSED), 0)
 
     def test_a_run_without_tests_fails(self):
         self.assertEqual(failures([{"Package": "p", "Action": "skip"}]), 1)
