@@ -1,4 +1,4 @@
-# All seven jobs, and a search for rare faults.
+# All seven jobs, a search for rare faults, and the tests on LocalStack's container.
 # The runner's image also has Chrome and conda, and .ci/run installs PgBouncer.
 name: nightly
 
@@ -60,3 +60,26 @@ jobs:
       - run: make stress PKG=./tests/e2e COUNT=15
         env:
           GOFLAGS: -tags=long # Reconcilers run as often as in production.
+
+  # LocalStack's container, configured as in docs/localstack.md. The runner waits for the image's own health check.
+  localstack:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    services:
+      localstack:
+        image: localstack/localstack:4.14.0
+        ports: ["127.0.0.1:4566:4566"]
+        env:
+          SQS_ENDPOINT_STRATEGY: path
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache-dependency-path: |
+            **/go.sum
+            .ci/emulator.sh
+      - run: make verify-emulator SERVER=localstack ENDPOINT=http://127.0.0.1:4566
