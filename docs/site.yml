@@ -23,6 +23,7 @@ nav:
       - Retries and dead letters: retries.md
       - Scaling, routing, shutdown: workers.md
       - Payment providers: providers.md
+      - Where side effects go: side-effects.md
       - Steps and sagas: steps.md
       - Payouts: payouts.md
   - Integrations:

@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store/postgres"
 )
@@ -83,6 +84,23 @@ func TestARefundIsPaidOnceAndItsRowUpdated(t *testing.T) {
 		if state := refundRow(t, w, pool, bank); state != "paid" || len(bank.paid) != 1 {
 			t.Errorf("the row is %s after %d payments, want paid after one", state, len(bank.paid))
 		}
+	})
+}
+
+func TestRefundAndItsRowAgreeUnderEachRecovery(t *testing.T) {
+	basetest.SkipIfShort(t)
+	t.Parallel()
+	pool := newWallet(t).pool
+	pgtest.MustExec(t, pool, `CREATE TABLE refunds AS SELECT 'order-17' AS id, 'open' AS state`)
+	everyRecoveryAndCrash(t, func(t *testing.T, w *consumertest.Worker, r recoveryName) {
+		pgtest.MustExec(t, pool, `UPDATE refunds SET state = 'open'`)
+		bank := r.newBank()
+		cfg := refundRowWorker(pool, bank)
+		cfg.Recovery = r.forStep("pay", bank)
+		w.UseConfiguredStore = true
+		status := w.Run(cfg, refundMessage)
+		paidRows := pgtest.QueryValue[int](t, pool, `SELECT count(*) FROM refunds WHERE state = 'paid'`)
+		r.wantOnce(t, status, len(bank.keys), paidRows)
 	})
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
@@ -181,6 +182,35 @@ func bookIfCovered(ctx context.Context, op *dedupe.Operation, e Entry) (int64, e
 		}
 		return insertEntry(ctx, tx, op, e)
 	})
+}
+
+func TestWithdrawalsBookDebitAndSendOnceAfterEveryCrash(t *testing.T) {
+	basetest.SkipIfShort(t)
+	t.Parallel()
+	pool := testDatabase(t)
+	for _, c := range []struct {
+		handler entryHandler
+		want    ledgerEffects
+	}{
+		{bookIfCovered, ledgerEffects{entries: 1, balance: 20}},
+		{bookAndSend, ledgerEffects{entries: 1, balance: 100, messages: 1}},
+	} {
+		consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+			pgtest.MustExec(t, pool, `DELETE FROM entries; UPDATE accounts SET balance = 100`)
+			cfg := bookWorker(postgres.New(pool))
+			cfg.Handler = consumer.JSON(c.handler)
+			w.UseConfiguredStore = true
+			status := w.Run(cfg, consumertest.Message("w-1", Entry{Account: "ann", Amount: 80}))
+			got := ledgerEffects{
+				entries:  pgtest.QueryValue[int](t, pool, `SELECT count(*) FROM entries`),
+				balance:  pgtest.QueryValue[int](t, pool, `SELECT balance FROM accounts`),
+				messages: len(w.Outcomes[0].Sent),
+			}
+			if status != consumertest.Completed || got != c.want {
+				t.Errorf("got %s with %+v, want completed with %+v", status, got, c.want)
+			}
+		})
+	}
 }
 
 func TestLockedBalanceCoversOnlyOneOfTwoWithdrawals(t *testing.T) {

@@ -76,6 +76,18 @@ func TestHoldIsEitherTransferredOrReleasedAfterEveryCrash(t *testing.T) {
 	})
 }
 
+func TestAcceptedTransferKeepsItsHoldAfterEveryCrash(t *testing.T) {
+	t.Parallel()
+	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+		p := &heldPayout{}
+		end := w.Run(p.config(), refundMessage)
+		underLookup.wantOnce(t, end, len(p.holds.keys), len(p.transfers.keys))
+		if len(p.releases.keys) != 0 {
+			t.Errorf("got %d releases, want none", len(p.releases.keys))
+		}
+	})
+}
+
 func TestSecondOperationCapturesAHoldOnce(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
