@@ -10,7 +10,8 @@
 //
 // Ask the provider what happened, and choose one of three actions:
 //
-//   - [ActionResolve]: it happened. For one step of several, set [Decision].Step, and the handler goes on after it.
+//   - [ActionResolve]: it happened. If the handler calls dedupe.Step, set [Decision].Step, so that the rest of the
+//     handler still runs.
 //   - [ActionAllowRetry]: it did not happen, so run it.
 //   - [ActionTerminate]: it did not happen, so never run it.
 //
