@@ -17,9 +17,9 @@
 // write, so that only one worker runs the handler. It then stores the outcome. A duplicate is skipped, and gets the
 // stored result. A different request with the same key is rejected. [StatusOf] returns an operation's [State].
 //
-// Put each side effect in a [Step]. If the worker dies during a step, or its request times out, the provider may have
+// Put each provider call in a [Step]. If the worker dies during a step, or its request times out, the provider may have
 // paid or not. The outcome is then unknown, and the [Recovery] that you chose decides what happens next. See
-// docs/guarantees.md for what each recovery promises.
+// docs/guarantees.md for what each recovery promises, and docs/side-effects.md for database writes and emails.
 //
 // # Errors of a handler
 //

@@ -35,7 +35,8 @@ func ExampleDo() {
 	// 43  true
 }
 
-// The bank is down for the first call, and declines the second. The hold is made once, and then released.
+// The bank is down for the first call, and declines the second. The hold at a wallet service is made once, and then
+// released.
 func ExampleStep() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {

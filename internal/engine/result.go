@@ -237,7 +237,7 @@ func (op *Operation) checkAmendableLocked() error {
 		return errAttemptEnded
 	case op.steps.running != "":
 		return &apiMisuseError{"make this call after the step " + op.steps.running +
-			" has returned: a later attempt skips a completed step, and with it this call"}
+			" has returned: a later attempt skips a completed step, and with it this call; see docs/side-effects.md"}
 	}
 	return nil
 }

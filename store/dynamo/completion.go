@@ -21,6 +21,9 @@ import (
 // If these writes are the handler's only side effect, set [dedupe.Config].Transactional. [dedupe.AtLeastOnce] is then
 // exactly once.
 //
+// If the handler also calls a provider, keep that provider's recovery, leave Transactional unset, and call Tx after the
+// last step. See docs/side-effects.md.
+//
 // DynamoDB evaluates the writes only after the handler has returned, so handle a failed condition with
 // [dedupe.Operation.OnRejected]. Tx itself fails with [store.ErrMisconfigured] unless the client's store is or embeds a
 // [*Store].
