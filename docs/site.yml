@@ -14,6 +14,7 @@ nav:
       - Background jobs: jobs.md
       - Refunds and payments: refunds.md
       - Migrate a consumer: migrating.md
+      - Migrate pending rows: migrating-pending-rows.md
       - Testing: testing.md
       - Testing on LocalStack: localstack.md
       - How it works: how-it-works.md

@@ -9,66 +9,94 @@ import (
 	"net/http/httptest"
 	"os"
 	"regexp"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
+	"github.com/claimonce/claimonce/store/postgres"
 )
 
 var (
-	order   = Order{ID: "order-17", Cents: 4200}
-	message = consumertest.Message("", order)
+	order      = Order{ID: "order-17", Account: "ann", Cents: 4200}
+	message    = consumertest.Message("", order)
+	recoveries = []string{"AtMostOnce", "SameKey", "Lookup"}
 )
 
-// A fakeBank ignores idempotency keys. The old code calls its method Charge, and the worker its server.
+// A fakeBank serves the worker over HTTP, and the old code through its Charge method.
 type fakeBank struct {
-	server   *httptest.Server
-	charges  atomic.Int32
-	declines atomic.Bool
-	rejects  atomic.Bool
-	oldErr   error // what the old code gets
+	honorsKeys   atomic.Bool
+	loseResponse atomic.Bool            // of the next charge
+	errorCode    atomic.Pointer[string] // if set, every request gets a 400 with this code
+	oldErr       error                  // returned to the old code
+	charges      atomic.Int32
+	keys         sync.Map
 }
 
 func (b *fakeBank) Charge(context.Context, Order) error {
-	if b.declines.Load() {
+	if b.errorCode.Load() != nil {
 		return ErrCardDeclined
 	}
 	b.charges.Add(1)
 	return b.oldErr
 }
 
-func (b *fakeBank) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
-	if b.rejects.Load() {
-		http.Error(w, "unknown field", http.StatusBadRequest)
+func (b *fakeBank) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if code := b.errorCode.Load(); code != nil {
+		http.Error(w, fmt.Sprintf(`{"code":%q}`, *code), http.StatusBadRequest)
 		return
 	}
-	if b.declines.Load() {
-		_, _ = fmt.Fprint(w, `{"status":"declined"}`)
+	if _, seen := b.keys.Swap(r.Header.Get("Idempotency-Key"), true); !seen || !b.honorsKeys.Load() {
+		b.charges.Add(1)
+	}
+	if b.loseResponse.Swap(false) {
+		w.WriteHeader(http.StatusGatewayTimeout)
 		return
 	}
-	_, _ = fmt.Fprintf(w, `{"id":"ch_%d","status":"succeeded"}`, b.charges.Add(1))
+	fmt.Fprint(w, `{"id":"ch_1","status":"succeeded"}`)
 }
 
-func newService(t *testing.T) (*Service, *fakeBank) {
+// recovery returns the named recovery. The bank honors keys only under SameKey, so that they hide no other repeats.
+func (b *fakeBank) recovery(name string) dedupe.Recovery {
+	switch name {
+	case "SameKey":
+		b.honorsKeys.Store(true)
+		return dedupe.SameKey(24 * time.Hour)
+	case "Lookup":
+		find := func(_ context.Context, q reconcile.Query) (string, bool, error) {
+			_, found := b.keys.Load(q.DownstreamKey)
+			return "ch_1", found, nil
+		}
+		return reconcile.Lookup(time.Minute, reconcile.Step("charge", find))
+	}
+	return dedupe.AtMostOnce()
+}
+
+// newDatabase creates the service's tables. The ledger has no unique key, which would hide a second booking.
+func newDatabase(t *testing.T) *pgxpool.Pool {
 	t.Helper()
-	bank := &fakeBank{}
-	bank.server = httptest.NewServer(bank)
-	t.Cleanup(bank.server.Close)
 	db := pgtest.OpenPool(t, pgxpool.New, pgtest.NewSchemaURL(t))
-	pgtest.MustExec(t, db, `CREATE TABLE payments (order_id text PRIMARY KEY, state text NOT NULL)`)
-	pgtest.MustExec(t, db, statementOfGuide(t, "ALTER TABLE"))
-	return &Service{db: db, oldGateway: bank, gateway: &Gateway{bank.server.URL, bank.server.Client()}}, bank
+	if _, err := postgres.Migrate(t.Context(), db); err != nil {
+		t.Fatal(err)
+	}
+	pgtest.MustExec(t, db, `CREATE TABLE payments (order_id text PRIMARY KEY, state text NOT NULL);
+		CREATE TABLE ledger (order_id text, cents int);
+		CREATE TABLE accounts AS SELECT 'ann' AS id, 0 AS balance;`+statementOfGuide(t, "ALTER TABLE"))
+	return db
 }
 
 func statementOfGuide(t *testing.T, prefix string) string {
 	t.Helper()
-	guide, err := os.ReadFile("../../../docs/migrating.md")
+	guide, err := os.ReadFile("../../../docs/migrating-pending-rows.md")
 	statement := regexp.MustCompile(prefix + `[^;]+;`).Find(guide)
 	if statement == nil {
 		t.Fatalf("the guide has no %s: %v", prefix, err)
@@ -76,118 +104,274 @@ func statementOfGuide(t *testing.T, prefix string) string {
 	return string(statement)
 }
 
-func want(t *testing.T, s *Service, bank *fakeBank, state string, charges int32) {
+// A testService is a Service with empty tables, a fake bank and a worker.
+type testService struct {
+	*Service
+
+	t      *testing.T
+	bank   *fakeBank
+	worker *consumertest.Worker
+}
+
+func resetService(t *testing.T, db *pgxpool.Pool, w *consumertest.Worker) testService {
 	t.Helper()
-	got := pgtest.QueryValue[string](t, s.db, `SELECT state FROM payments`)
-	if got != state || bank.charges.Load() != charges {
-		t.Errorf("the row is %s after %d charges, want %s after %d", got, bank.charges.Load(), state, charges)
+	pgtest.MustExec(t, db, `DELETE FROM payments; DELETE FROM ledger; UPDATE accounts SET balance = 10000`)
+	bank := &fakeBank{}
+	server := httptest.NewServer(bank)
+	t.Cleanup(server.Close)
+	w.UseConfiguredStore = true
+	return testService{&Service{db: db, oldGateway: bank, gateway: &Gateway{server.URL, server.Client()}}, t, bank, w}
+}
+
+func newService(t *testing.T) testService {
+	t.Helper()
+	return resetService(t, newDatabase(t), consumertest.New(t))
+}
+
+func (s testService) run(cfg consumer.Config, o Order) consumertest.Status {
+	s.t.Helper()
+	cfg.Store = postgres.New(s.db)
+	return s.worker.Run(cfg, consumertest.Message("", o))
+}
+
+func (s testService) wantRun(cfg consumer.Config, want consumertest.Status) {
+	s.t.Helper()
+	if got := s.run(cfg, order); got != want {
+		s.t.Errorf("got %s, want %s", got, want)
 	}
 }
 
-func TestNoCrashChargesTwiceOrCompletesUnpaid(t *testing.T) {
+// effects are all the side effects that the recipes can have.
+type effects struct {
+	charges, bookings, debited int
+	row                        string
+}
+
+var paidRow = effects{charges: 1, bookings: 1, row: "paid"}
+
+func (s testService) effects() effects {
+	s.t.Helper()
+	e := effects{charges: int(s.bank.charges.Load())}
+	err := s.db.QueryRow(s.t.Context(), `SELECT (SELECT count(*) FROM ledger), 10000 - balance,
+		coalesce((SELECT state FROM payments), '') FROM accounts`).Scan(&e.bookings, &e.debited, &e.row)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return e
+}
+
+func (s testService) wantEffects(want effects) {
+	s.t.Helper()
+	if got := s.effects(); got != want {
+		s.t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestGuideCrashTestPasses(t *testing.T) {
 	t.Parallel()
+	db := newDatabase(t)
+	setUp := func(t *testing.T) (consumer.Config, func() (int, int)) {
+		s := resetService(t, db, consumertest.New(t))
+		cfg := s.unguardedConfig()
+		cfg.Store = postgres.New(db)
+		return cfg, func() (int, int) { return s.effects().charges, s.effects().bookings }
+	}
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
-		s, bank := newService(t) // Your helper empties the table, and starts an httptest server that counts charges.
-		m := consumertest.Message("", `{"order_id": "order-17", "cents": 4200}`)
-		status := w.Run(s.config(), m, m)
-		switch charges := bank.charges.Load(); {
-		case status == consumertest.Completed && charges == 1:
-		case status == consumertest.Unknown && charges <= 1: // An operator decides.
+		cfg, count := setUp(t)      // Your helper empties the tables and starts a fake provider.
+		w.UseConfiguredStore = true // cfg.Store must be a test database, prepared with postgres.Migrate.
+		m := consumertest.Message("", `{"order_id": "order-17", "account": "ann", "cents": 4200}`)
+		status := w.Run(cfg, m, m)
+		switch charges, bookings := count(); {
+		case status == consumertest.Completed && charges == 1 && bookings == 1:
+		case status == consumertest.Unknown && charges <= 1 && bookings == 0: // Allow this only under AtMostOnce.
 		default:
-			t.Errorf("%s after %d charges", status, charges)
+			t.Errorf("%s after %d charges and %d bookings", status, charges, bookings)
 		}
 	})
 }
 
+func TestProviderRecipesChargeAndBookOnceAfterAnyCrash(t *testing.T) {
+	t.Parallel()
+	db := newDatabase(t)
+	for name, recipe := range map[string]struct {
+		config func(*Service) consumer.Config
+		want   effects
+	}{
+		"no guard":    {(*Service).unguardedConfig, effects{charges: 1, bookings: 1}},
+		"pending row": {(*Service).pendingRowConfig, paidRow},
+	} {
+		for _, recovery := range recoveries {
+			t.Run(name+" "+recovery, func(t *testing.T) {
+				consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+					s := resetService(t, db, w)
+					cfg := recipe.config(s.Service)
+					cfg.Store, cfg.Recovery = postgres.New(db), s.bank.recovery(recovery)
+					status := w.Run(cfg, message, message)
+					needsOperator := status == consumertest.Unknown && recovery == "AtMostOnce"
+					switch got := s.effects(); {
+					case status == consumertest.Completed && got == recipe.want:
+					case needsOperator && got.charges <= 1 && got.bookings == 0:
+					default:
+						t.Errorf("got %s with %+v, want completed with %+v", status, got, recipe.want)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestOwnKeyChargesAndBooksOnceAfterAnyCrash(t *testing.T) {
+	t.Parallel()
+	db := newDatabase(t)
+	pgtest.MustExec(t, db, `ALTER TABLE ledger ADD UNIQUE (order_id)`)
+	for name, prepare := range map[string]func(testService){
+		"lost response": func(s testService) { s.bank.loseResponse.Store(true) },
+		"paid by the old code": func(s testService) {
+			if _, err := s.gateway.Charge(s.t.Context(), "charge-order-17", order); err != nil {
+				s.t.Fatal(err)
+			}
+			pgtest.MustExec(s.t, db, `INSERT INTO ledger VALUES ('order-17', 4200)`)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+				s := resetService(t, db, w)
+				s.bank.honorsKeys.Store(true)
+				prepare(s)
+				s.wantRun(s.ownKeyConfig(), consumertest.Completed)
+				s.wantEffects(effects{charges: 1, bookings: 1})
+			})
+		})
+	}
+}
+
+func TestDebitIsBookedOnceAfterAnyCrash(t *testing.T) {
+	t.Parallel()
+	db := newDatabase(t)
+	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+		s := resetService(t, db, w)
+		s.wantRun(databaseOnlyConfig(), consumertest.Completed)
+		s.wantRun(databaseOnlyConfig(), consumertest.Completed)
+		s.wantEffects(effects{bookings: 1, debited: 4200})
+	})
+}
+
+func TestRefusedDebitStaysRefusedAfterATopUp(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	for _, balance := range []int{0, 10000} {
+		pgtest.MustExec(t, s.db, `UPDATE accounts SET balance = $1`, balance)
+		s.wantRun(databaseOnlyConfig(), consumertest.Completed)
+	}
+	s.wantEffects(effects{})
+}
+
+func TestDebitOfTheOldCodeIsNotRepeated(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	err := pgx.BeginFunc(t.Context(), s.db, func(tx pgx.Tx) error {
+		_, err := debit(t.Context(), tx, order)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.wantRun(databaseOnlyConfig(), consumertest.Completed)
+	s.wantEffects(effects{bookings: 1, debited: 4200})
+}
+
+func TestReusedKeyIsNotADecline(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.bank.errorCode.Store(new("key_reused"))
+	s.wantRun(s.pendingRowConfig(), consumertest.Unknown)
+	s.wantEffects(effects{row: "pending"})
+}
+
+func TestUncaughtDeclineIsDeadLettered(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.bank.errorCode.Store(new("card_declined"))
+	s.wantRun(s.unguardedConfig(), consumertest.DeadLettered)
+	s.wantEffects(effects{})
+}
+
 func TestDeclineReachesTheRow(t *testing.T) {
 	t.Parallel()
-	s, bank := newService(t)
-	bank.declines.Store(true)
-	if status := consumertest.New(t).Run(s.config(), message); status != consumertest.Completed {
-		t.Errorf("got %s, want completed", status)
-	}
-	want(t, s, bank, "declined", 0)
+	s := newService(t)
+	s.bank.errorCode.Store(new("card_declined"))
+	s.wantRun(s.pendingRowConfig(), consumertest.Completed)
+	s.wantEffects(effects{row: "declined"})
 }
 
 func TestOutageNeedsNoOperator(t *testing.T) {
 	t.Parallel()
-	s, bank := newService(t)
-	w := consumertest.New(t)
+	s := newService(t)
+	url := s.gateway.URL
 	s.gateway.URL = "http://127.0.0.1:1"
-	if status := w.Run(s.config(), message); status != consumertest.Waiting {
-		t.Errorf("got %s, want it to wait", status)
-	}
-	s.gateway.URL = bank.server.URL
-	w.Run(s.config(), message)
-	want(t, s, bank, "paid", 1)
+	s.wantRun(s.pendingRowConfig(), consumertest.Waiting)
+	s.gateway.URL = url
+	s.wantRun(s.pendingRowConfig(), consumertest.Completed)
+	s.wantEffects(paidRow)
 }
 
 func TestRowThatWasSettledByHandIsNotCharged(t *testing.T) {
 	t.Parallel()
 	for _, state := range []string{"paid", "canceled"} {
-		s, bank := newService(t)
+		s := newService(t)
 		pgtest.MustExec(t, s.db, `INSERT INTO payments VALUES ('order-17', $1, now())`, state)
-		if status := consumertest.New(t).Run(s.config(), message); status != consumertest.Unknown {
-			t.Errorf("got %s, want it left to an operator", status)
-		}
-		want(t, s, bank, state, 0)
+		s.wantRun(s.pendingRowConfig(), consumertest.Unknown)
+		s.wantEffects(effects{row: state})
 	}
 }
 
-func TestBadRequestIsNoDecline(t *testing.T) {
+func TestBadRequestIsNotADecline(t *testing.T) {
 	t.Parallel()
-	s, bank := newService(t)
-	w := consumertest.New(t)
-	bank.rejects.Store(true)
-	if status := w.Run(s.config(), message); status != consumertest.DeadLettered {
-		t.Errorf("got %s, want a dead letter", status)
-	}
-	want(t, s, bank, "pending", 0)
-	bank.rejects.Store(false)
-	w.Run(s.config(), message)
-	want(t, s, bank, "paid", 1)
+	s := newService(t)
+	s.bank.errorCode.Store(new("unknown_field"))
+	s.wantRun(s.pendingRowConfig(), consumertest.DeadLettered)
+	s.wantEffects(effects{row: "pending"})
+	s.bank.errorCode.Store(nil)
+	s.wantRun(s.pendingRowConfig(), consumertest.Completed)
+	s.wantEffects(paidRow)
 }
 
 func TestFailedUpdateAfterTheChargeNeedsNoOperator(t *testing.T) {
 	t.Parallel()
-	s, bank := newService(t)
+	s := newService(t)
 	pgtest.MustExec(t, s.db, `CREATE SEQUENCE tries;
 		ALTER TABLE payments ADD CHECK (CASE WHEN state = 'paid' THEN nextval('tries') > 1 ELSE true END)`)
-	w := consumertest.New(t)
-	if w.Run(s.config(), message); w.Outcomes[0].Runs != 2 {
-		t.Errorf("got %+v, want two runs", w.Outcomes[0])
+	s.wantRun(s.pendingRowConfig(), consumertest.Completed)
+	if runs := s.worker.Outcomes[0].Runs; runs != 2 {
+		t.Errorf("got %d runs, want 2", runs)
 	}
-	want(t, s, bank, "paid", 1)
+	s.wantEffects(paidRow)
 }
 
 func TestRowOfTheOldCodeIsNeverChargedAgain(t *testing.T) {
 	t.Parallel()
-	findsNothing := func(context.Context, reconcile.Query) (string, bool, error) { return "", false, nil }
-	for name, recovery := range map[string]dedupe.Recovery{
-		"AtMostOnce": dedupe.AtMostOnce(), "SameKey": dedupe.SameKey(24 * time.Hour),
-		"Lookup": reconcile.Lookup(time.Minute, reconcile.Step("charge", findsNothing)),
-	} {
-		for state, c := range map[string]struct {
-			oldErr  error
-			charges int32
-			status  consumertest.Status
+	db := newDatabase(t)
+	for _, recovery := range recoveries {
+		for _, c := range []struct {
+			oldErr    error
+			errorCode *string
+			status    consumertest.Status
+			want      effects
 		}{
-			"paid":     {nil, 1, consumertest.Completed},
-			"declined": {nil, 0, consumertest.Completed},
-			"pending":  {context.DeadlineExceeded, 1, consumertest.Unknown},
+			{nil, nil, consumertest.Completed, paidRow},
+			{nil, new("card_declined"), consumertest.Completed, effects{row: "declined"}},
+			{context.DeadlineExceeded, nil, consumertest.Unknown, effects{charges: 1, row: "pending"}},
 		} {
-			t.Run(name+" "+state, func(t *testing.T) {
-				s, bank := newService(t)
-				bank.oldErr = c.oldErr
-				bank.declines.Store(state == "declined")
+			t.Run(recovery+" "+c.want.row, func(t *testing.T) {
+				s := resetService(t, db, consumertest.New(t))
+				s.bank.oldErr = c.oldErr
+				s.bank.errorCode.Store(c.errorCode)
 				_ = s.Charge(t.Context(), order)
-				bank.declines.Store(false)
-				cfg := s.config()
-				cfg.Recovery = recovery
-				if status := consumertest.New(t).Run(cfg, message); status != c.status {
-					t.Errorf("got %s, want %s", status, c.status)
-				}
-				want(t, s, bank, state, c.charges)
+				s.bank.errorCode.Store(nil)
+				cfg := s.pendingRowConfig()
+				cfg.Recovery = s.bank.recovery(recovery)
+				s.wantRun(cfg, c.status)
+				s.wantEffects(c.want)
 			})
 		}
 	}
@@ -195,29 +379,57 @@ func TestRowOfTheOldCodeIsNeverChargedAgain(t *testing.T) {
 
 func TestUnpaidRowCanBeHandedToTheWorker(t *testing.T) {
 	t.Parallel()
-	s, bank := newService(t)
+	s := newService(t)
 	pgtest.MustExec(t, s.db, `INSERT INTO payments VALUES ('order-17', 'pending')`)
 	pgtest.MustExec(t, s.db, statementOfGuide(t, "UPDATE payments SET claimed_at"))
-	consumertest.New(t).Run(s.config(), message)
-	want(t, s, bank, "paid", 1)
+	s.wantRun(s.pendingRowConfig(), consumertest.Completed)
+	s.wantEffects(paidRow)
+}
+
+func TestTwoKeysForOneRowChargeOnce(t *testing.T) {
+	t.Parallel()
+	const id = "6f9619ff-8b86-4011-b42d-00c04fc964ff"
+	s := newService(t)
+	pgtest.MustExec(t, s.db, `ALTER TABLE payments ALTER order_id TYPE uuid USING order_id::uuid`)
+	s.bank.loseResponse.Store(true)
+	s.run(s.pendingRowConfig(), Order{ID: id})
+	s.run(s.pendingRowConfig(), Order{ID: strings.ToUpper(id)})
+	s.wantEffects(effects{charges: 1, row: "pending"})
+}
+
+func TestWorkerWaitsForTheHTTPRoute(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	pgtest.MustExec(t, s.db, `INSERT INTO payments VALUES ('order-17', 'pending')`)
+	cfg := s.pendingRowConfig()
+	cfg.Observe = func(_ context.Context, e consumer.Event) {
+		if e.Ran && e.Delay >= time.Minute { // The route needs a minute to finish.
+			pgtest.MustExec(t, s.db, `UPDATE payments SET state = 'paid'`)
+		}
+	}
+	s.wantRun(cfg, consumertest.Completed)
+	s.wantEffects(effects{row: "paid"})
 }
 
 func TestHTTPRouteSkipsWhatTheWorkerHasBegun(t *testing.T) {
 	t.Parallel()
+	db := newDatabase(t)
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
-		s, bank := newService(t)
-		w.Run(s.config(), message)
-		if err := s.Charge(t.Context(), order); err != nil || bank.charges.Load() > 1 {
-			t.Errorf("got %d charges and %v, want at most one", bank.charges.Load(), err)
+		s := resetService(t, db, w)
+		s.run(s.pendingRowConfig(), order)
+		err := s.Charge(t.Context(), order)
+		if got := s.effects(); err != nil || got.charges > 1 || got.bookings > got.charges {
+			t.Errorf("got %+v and %v, want at most one charge and its booking", got, err)
 		}
 	})
 }
 
 func TestRowOutlastsItsRecord(t *testing.T) {
 	t.Parallel()
-	s, bank := newService(t)
-	consumertest.New(t).Run(s.config(), message)
-	pgtest.MustExec(t, s.db, `UPDATE payments SET claimed_at = claimed_at - interval '29 days'`)
-	consumertest.New(t).Run(s.config(), message) // This worker has no records.
-	want(t, s, bank, "paid", 1)
+	s := newService(t)
+	s.wantRun(s.pendingRowConfig(), consumertest.Completed)
+	pgtest.MustExec(t, s.db, `DELETE FROM claimonce_records;
+		UPDATE payments SET claimed_at = claimed_at - interval '29 days'`)
+	s.wantRun(s.pendingRowConfig(), consumertest.Completed)
+	s.wantEffects(paidRow)
 }
