@@ -72,3 +72,25 @@ func TestLateResendWithItsOriginalTimeDoesNotRun(t *testing.T) {
 		t.Errorf("got %d parcels, want none", parcels)
 	}
 }
+
+type Shipment struct{ ID, Address string }
+
+func TestCloudEventDeliversItsPayloadOnce(t *testing.T) {
+	t.Parallel()
+	var shipped []Shipment
+	ship := func(_ context.Context, s Shipment) error { shipped = append(shipped, s); return nil }
+	cfg := consumer.Config{Operation: "ship", Recovery: dedupe.AtLeastOnce()}
+	type shipmentEvent struct{ Data Shipment }
+	cfg.Key = consumer.KeyField("/data/id")
+	cfg.Dedupe.Fingerprint.Volatile = []string{"/id", "/time"} // These can change when the producer resends.
+	cfg.Handler = consumer.Job(func(ctx context.Context, event shipmentEvent) error {
+		return ship(ctx, event.Data)
+	})
+	const data = `"data": {"id": "17", "address": "1 Elm St"}`
+	wantLastReason(t, cfg, "",
+		consumertest.Message("", `{"id": "e-1", "time": "2026-06-01T12:00:00Z", `+data+`}`),
+		consumertest.Message("", `{"id": "e-2", "time": "2026-06-01T12:01:00Z", `+data+`}`))
+	if want := (Shipment{ID: "17", Address: "1 Elm St"}); len(shipped) != 1 || shipped[0] != want {
+		t.Errorf("got %v, want only %v", shipped, want)
+	}
+}
