@@ -256,3 +256,29 @@ func TestMessageIDAsKeyIsRejectedOnKafka(t *testing.T) {
 		}
 	})
 }
+
+func TestWorkerSharesAGroupWithARangeReaderOfAnotherTopic(t *testing.T) {
+	t.Parallel()
+	onCluster(t, func(t *testing.T, k *cluster) {
+		brokers, options := k.cfg.Brokers, k.cfg.Options
+		reader, err := kgo.NewClient(slices.Concat(options, []kgo.Opt{
+			kgo.SeedBrokers(brokers...), kgo.ConsumerGroup("shop"), kgo.ConsumeTopics("returns"),
+			kgo.Balancers(kgo.RangeBalancer()),
+		})...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer reader.Close()
+		k.produce("returns", "return-1", []byte("{}"))
+		reader.PollFetches(t.Context()) // This returns once the reader has joined the group.
+
+		k.produce("orders.eu", "order-17", []byte("{}"))
+		cfg := consumer.Config{Operation: "ship", Handler: consumer.Job(k.Ship), Recovery: dedupe.AtLeastOnce()}
+		options = append(options, kgo.Balancers(kgo.CooperativeStickyBalancer(), kgo.RangeBalancer()))
+		cfg.Source = kafka.Topic("orders.eu", kafka.Config{
+			Brokers: brokers, Group: "shop", DeadLetter: "shop.dead", Options: options,
+		})
+		k.work(cfg)
+		k.wantEffects("ship order-17 for ann")
+	})
+}
