@@ -2,7 +2,11 @@ package doctest_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"testing"
 	"time"
@@ -10,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
@@ -56,7 +61,12 @@ func (s *licenseShop) Buy(_ context.Context, key, _ string) (string, error) {
 	return s.execute(key)
 }
 
-func signUp(accounts *accountService, shop *licenseShop) consumer.Config {
+type licenseSeller interface {
+	Buy(ctx context.Context, key, account string) (string, error)
+	Find(ctx context.Context, q reconcile.Query) (id string, found bool, err error)
+}
+
+func signUp(accounts *accountService, shop licenseSeller) consumer.Config {
 	cfg := consumer.Config{Operation: "sign-up"}
 	cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, s SignUp) (string, error) {
 		account, err := dedupe.Step(ctx, op, "open", func(ctx context.Context, downstreamKey string) (string, error) {
@@ -129,4 +139,103 @@ func TestSagaCompensatesOnceOrWaitsForAnOperatorAfterEveryCrash(t *testing.T) {
 			t.Errorf("%s with %d accounts opened and %d closed", end, opened, closed)
 		}
 	})
+}
+
+func classifyShop(r provider.Response) provider.Classification {
+	var body struct{ Code string }
+	_ = json.Unmarshal(r.Body, &body)
+	switch body.Code {
+	case "NOT_ELIGIBLE": // The shop refuses this customer.
+		return dedupe.Permanent
+	case "INVALID_REQUEST": // Nothing was bought, and a retry succeeds once the bug is fixed.
+		return dedupe.NotCommitted
+	}
+	switch r.Status {
+	case http.StatusBadRequest, http.StatusPaymentRequired, http.StatusUnprocessableEntity:
+		return provider.Inconclusive // An unfamiliar code must not count as a decline.
+	}
+	return nil
+}
+
+// rejectingShop responds to its first requests with a 400 and an error code, and then sells the license.
+type rejectingShop struct {
+	keyLog
+
+	server     *httptest.Server
+	rejections int
+	honorsKeys bool
+}
+
+func (s *rejectingShop) Buy(ctx context.Context, key, _ string) (string, error) {
+	switch {
+	case s.rejections > 0:
+		s.rejections--
+		return "", s.sendRejectedRequest(ctx)
+	case s.honorsKeys:
+		return s.executeOnce(key)
+	}
+	return s.execute(key)
+}
+
+func (s *rejectingShop) sendRejectedRequest(ctx context.Context) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.server.URL, http.NoBody)
+	if err != nil {
+		return dedupe.NotCommitted(err)
+	}
+	resp, err := s.server.Client().Do(req)
+	if err == nil {
+		defer func() { _ = resp.Body.Close() }()
+	}
+	return provider.Classifier(classifyShop).Error(ctx, resp, err)
+}
+
+type signUpEffects struct{ opened, bought, closed int }
+
+func (s *rejectingShop) runSignUp(w *consumertest.Worker, recovery string) (consumertest.Status, signUpEffects) {
+	accounts := &accountService{}
+	cfg := signUp(accounts, s)
+	cfg.Recovery = recoveryOfSteps(recovery, cfg.Recovery)
+	s.honorsKeys = recovery == "SameKey"
+	end := w.Run(cfg, signUpMessage)
+	return end, signUpEffects{len(accounts.opened.keys), len(s.keys), len(accounts.closed.keys)}
+}
+
+func TestSagaCompensatesOnlyForARealDecline(t *testing.T) {
+	t.Parallel()
+	for code, tc := range map[string]struct {
+		rejections int
+		want       signUpEffects
+	}{
+		"INVALID_REQUEST": {2, signUpEffects{opened: 1, bought: 1}},
+		"UNFAMILIAR":      {2, signUpEffects{opened: 1, bought: 1}},
+		"NOT_ELIGIBLE":    {1000, signUpEffects{opened: 1, closed: 1}},
+	} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, fmt.Sprintf(`{"code":%q}`, code), http.StatusBadRequest)
+		}))
+		t.Cleanup(server.Close)
+		for _, recovery := range []string{"SameKey", "Lookup", "AtMostOnce"} {
+			t.Run(code+"/"+recovery, func(t *testing.T) {
+				t.Parallel()
+				completions := 0
+				consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+					shop := &rejectingShop{server: server, rejections: tc.rejections}
+					end, got := shop.runSignUp(w, recovery)
+					if end == consumertest.Completed && got == tc.want {
+						completions++
+						return
+					}
+					// A decline after a crash needs an operator, as does any unknown outcome under AtMostOnce.
+					needsOperator := w.Outcomes[0].Reason != "" && (code == "NOT_ELIGIBLE" || recovery == "AtMostOnce")
+					if !needsOperator || got.opened > 1 || got.bought > tc.want.bought || got.closed > tc.want.closed {
+						t.Errorf("got %s with %+v, want completed with %+v", end, got, tc.want)
+					}
+				})
+				alwaysUnknown := code == "UNFAMILIAR" && recovery == "AtMostOnce"
+				if completions == 0 && !alwaysUnknown {
+					t.Error("got no completed sign-up, want at least the one without a crash")
+				}
+			})
+		}
+	}
 }
