@@ -54,7 +54,7 @@ func (p BrowserPage) AsUser(name string) BrowserPage {
 // Get opens a URL relative to the page.
 func (p BrowserPage) Get(ref string) BrowserPage { return p.SendRequest(http.MethodGet, ref, nil) }
 
-// SendRequest sends a request, and follows redirects.
+// SendRequest sends a request, follows redirects, and checks that each link and form of the page has a route.
 func (p BrowserPage) SendRequest(method, ref string, form url.Values, changes ...func(*http.Request)) BrowserPage {
 	target, err := p.URL.Parse(ref)
 	basetest.Must(p.t, err)
@@ -75,6 +75,7 @@ func (p BrowserPage) SendRequest(method, ref string, form url.Values, changes ..
 	if location := p.Header.Get("Location"); location != "" {
 		return p.Get(location)
 	}
+	p.checkRoutes(r)
 	return p
 }
 
