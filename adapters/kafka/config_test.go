@@ -223,6 +223,10 @@ func TestReceiveSaysWhatToDo(t *testing.T) {
 			kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Err: kerr.InconsistentGroupProtocol, Count: -1},
 			"keep the group, because a new one repeats old work",
 		},
+		"readers of other topics": {
+			kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Err: kerr.InconsistentGroupProtocol, Count: -1},
+			"read other topics, add their balancer to Config.Options, as in kgo.Balancers(",
+		},
 		"topic": {
 			kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Err: kerr.TopicAuthorizationFailed, Count: -1},
 			"kafka: read work/0: configuration cannot work: ",

@@ -22,8 +22,11 @@ func (s *Source) wrapError(what string, err error) error {
 		errorAdvice{kerr.GroupAuthorizationFailed, "grant the worker READ on the group " + s.cfg.Group},
 		errorAdvice{kerr.InvalidGroupID, "correct Config.Group"},
 		errorAdvice{
-			kerr.InconsistentGroupProtocol, "another member of the group has another balancer; " +
-				"stop your old consumers and wait for their session timeout, or give all workers the same balancer; " +
+			kerr.InconsistentGroupProtocol, "another member of the group uses a different balancer; " +
+				"stop the old consumers of this worker's topics and wait for their session timeout, " +
+				"and give all workers the same balancer; " +
+				"only if the remaining members read other topics, add their balancer to Config.Options, " +
+				"as in kgo.Balancers(kgo.CooperativeStickyBalancer(), kgo.RangeBalancer()); " +
 				"keep the group, because a new one repeats old work",
 		},
 		errorAdvice{
