@@ -119,6 +119,7 @@ func searchTokenOfID(id string) searchToken {
 // normalizeID undoes what exports do to an id. Some write it in upper case, Wise puts a word such as TRANSFER- before
 // a number, and a spreadsheet drops a number's first zeros.
 func normalizeID(id string) string {
+	id = trimSpreadsheetMarks(id)
 	word, rest, _ := strings.Cut(id, "-")
 	if len(rest) >= minIDDigits && isNumber(rest) && !strings.ContainsAny(word, decimalDigits) {
 		id = rest
@@ -127,6 +128,15 @@ func normalizeID(id string) string {
 		return number
 	}
 	return strings.ToLower(id)
+}
+
+// trimSpreadsheetMarks removes what exports add to keep a spreadsheet from rounding an id: a backtick (WeChat Pay), an
+// apostrophe, a tab, or a formula such as ="123".
+func trimSpreadsheetMarks(cell string) string {
+	if quoted, ok := strings.CutPrefix(cell, `="`); ok {
+		cell = strings.TrimSuffix(quoted, `"`)
+	}
+	return strings.Trim(cell, "`'\t ")
 }
 
 func isNumber(text string) bool { return text != "" && strings.Trim(text, decimalDigits) == "" }

@@ -165,8 +165,12 @@ func findHeader(text string, columns []string) (headerLocation, error) {
 		offset += len(line)
 	}
 	first, _, _ := strings.Cut(text, "\n")
-	return headerLocation{}, fmt.Errorf("%w has the columns %q; the first line is %.200q",
-		ErrNoHeader, columns, strings.TrimSpace(first))
+	err := fmt.Errorf("%w has the columns %q; the first line is %.200q", ErrNoHeader, columns, strings.TrimSpace(first))
+	// Checking the text instead would miss some files, because a header in GBK can happen to be valid UTF-8.
+	if slices.ContainsFunc(columns, DependsOnEncoding) {
+		err = fmt.Errorf("%w; if the file is not in UTF-8, first %s", err, ConversionAdvice)
+	}
+	return headerLocation{}, err
 }
 
 // columnIndexes returns where each column is among the cells, or nil if they are no header.

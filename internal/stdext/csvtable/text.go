@@ -6,9 +6,19 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
 )
+
+// ConversionAdvice says how to convert a file to UTF-8 without damaging it.
+const ConversionAdvice = "convert it with a tool such as iconv (a spreadsheet would round long ids)"
+
+// DependsOnEncoding reports whether text has non-ASCII characters, and so cannot match in a file that uses a legacy
+// encoding such as GBK or Latin-1.
+func DependsOnEncoding(text string) bool {
+	return strings.ContainsFunc(text, func(r rune) bool { return r >= utf8.RuneSelf })
+}
 
 // normalizeEncodingAndNewlines returns text in UTF-8, whose lines end in a line feed and begin without a
 // byte order mark.
