@@ -65,7 +65,9 @@ func TestRedriveOnKafka(t *testing.T) {
 			t.Errorf("got %s, want both missing topics", out)
 		}
 		line := "redrive -o refund --brokers " + brokers + " --topic refunds --dead-letters refunds.dead"
-		h.does(line, 0)
+		if out := h.does(line, 0); strings.Count(out, "Every consumer group of the topic refunds ") != 1 {
+			t.Errorf("got %s, want one warning about the topic's other groups", out)
+		}
 		for range 2 {
 			h.does(line+" --yes", exitRejected) // one stays
 		}

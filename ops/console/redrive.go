@@ -100,12 +100,13 @@ func (c *Console) addRedriveToForm(f *actionConfirmationForm, user User, dlq *re
 	row := plannedRowAction{RowID: l.RowID, Before: l.Record, Consequence: l.Explanation}
 	row.execute = func(ctx context.Context, by triage.Actor) rowActionResult { return c.redriveOne(ctx, dlq, l, by) }
 	if l.StaysForLookup() && l.Precondition != "" {
-		row.Consequence = triage.ConsequenceLookup + l.TombstoneWarning()
+		row.Consequence = triage.ConsequenceLookup + l.TrailingWarnings()
 	}
 	if l.Destination != dlq.batch.Destination { // There are several topics.
 		row.Consequence = "it goes to " + l.Destination + "; " + row.Consequence
 	}
 	f.addWarning(l.Precondition)
+	f.addWarning(l.SharedTopicWarning())
 	f.CannotPayAgain = f.CannotPayAgain && l.IsSafeToRedrive()
 	if l.NeedsWarning() {
 		f.addWarning("This can take effect twice. Ask the provider first whether an earlier attempt took effect.")

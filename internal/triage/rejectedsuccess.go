@@ -1,0 +1,31 @@
+package triage
+
+import (
+	"slices"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// The engine rejects a success that skips a step of an earlier attempt. The usual cause is harmless, such as a canceled
+// order, so the record does not count it as a side effect. The tools warn about it instead.
+
+const (
+	rejectedSuccessFinding = "handler ran to its end without calling a required step, and may have paid outside a step"
+
+	rejectedSuccessWarning = "The " + rejectedSuccessFinding + ". " +
+		"Check what it did before you retry, terminate or replace the operation, because the record doesn't show that."
+	rejectedSuccessRedriveWarning = "; the " + rejectedSuccessFinding + ", so first check what it did"
+)
+
+// explainRejectedSuccess puts the warning before all other advice, and offers a way to record such a payment.
+func (a *OperatorAdvice) explainRejectedSuccess(rec store.Record) {
+	if !rules.HasRejectedSuccess(&rec) {
+		return
+	}
+	a.Text = slices.Insert(a.Text, 0, rejectedSuccessWarning)
+	completes := func(s SuggestedAction) bool { return s.Action == ActionResolve && s.Step == "" }
+	if len(a.Suggestions) > 0 && !slices.ContainsFunc(a.Suggestions, completes) {
+		a.suggestCompletion(rec)
+	}
+}

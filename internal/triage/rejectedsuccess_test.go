@@ -1,0 +1,76 @@
+package triage_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/triage"
+)
+
+func TestToolsWarnAfterARejectedSuccess(t *testing.T) {
+	t.Parallel()
+	busy := dedupe.NotCommitted(errors.New(strings.Repeat("é", rules.MaxReasonBytes)))
+	longestStep := strings.Repeat("s", 64) + "/" + strings.Repeat("i", 64)
+	for name, recovery := range map[string]dedupe.Recovery{
+		"AtMostOnce": dedupe.AtMostOnce(), "SameKey": dedupe.SameKey(time.Hour), "Lookup": lookupRecovery(),
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBacklog(t, func(_ *testing.T, b backlog) {
+				b.Dedupe = must(dedupe.NewClient(b.store, dedupe.Config{MaxAttempts: maxAttempts, RedactErrors: true}))
+				b.attempt(job("x"), recovery, failsInStep(busy))
+				b.wantSuccessWarning("after a failure", false)
+				b.attempt(job("x"), recovery, runsSteps())
+				b.wantSuccessWarning("after the rejection", true)
+				b.insist("x", triage.ActionAllowRetry)
+				b.wantSuccessWarning("after allow-retry", true)
+				b.exhaust(job("x"), recovery, failsInStep(busy))
+				b.wantSuccessWarning("after further failures", true)
+				b.insist("x", triage.ActionResolve)
+				b.wantSuccessWarning("after the completion", false)
+			})
+		})
+	}
+	t.Run("truncated reason and expired downstream key", func(t *testing.T) {
+		withBacklog(t, func(t *testing.T, b backlog) {
+			recovery := dedupe.SameKey(time.Hour)
+			b.attempt(job("x"), recovery, failsInStep(errDown, longestStep))
+			b.attempt(job("x"), recovery, runsSteps())
+			b.wantSuccessWarning("after the rejection", true)
+			time.Sleep(2 * time.Hour)
+			if l := b.previewExhausted(dlqmeta.IdentityOf(job("x"), "")); l.Outcome != triage.RedriveBlocked {
+				t.Errorf("got %q, want the expired key to block the redrive", l.Explanation)
+			}
+			b.attempt(job("x"), recovery, fails)
+			b.wantSuccessWarning("after a rejected claim", true)
+		})
+	})
+}
+
+// wantSuccessWarning checks the advice for the job "x", and the previews of its redrive and of each allowed decision.
+func (b backlog) wantSuccessWarning(when string, want bool) {
+	b.t.Helper()
+	rec, letter := b.load("x"), b.previewExhausted(dlqmeta.IdentityOf(job("x"), ""))
+	texts := map[triage.Action]string{"inspect": b.Advise(rec).Text[0], triage.ActionRedrive: letter.Explanation}
+	for _, action := range []triage.Action{triage.ActionResolve, triage.ActionAllowRetry, triage.ActionTerminate} {
+		plan, err := b.PlanDecision(rec, triage.Decision{Action: action})
+		if err == nil || action != triage.ActionAllowRetry { // A retry may be allowed already.
+			texts[action] = plan.Warning
+		}
+	}
+	for action, text := range texts {
+		if strings.Contains(text, "may have paid outside a step") != want {
+			b.t.Errorf("%s: %s says %q, want a warning: %t", when, action, text, want)
+		}
+	}
+	if letter.NeedsWarning() != want {
+		b.t.Errorf("%s: got a risky redrive: %t, want %t", when, letter.NeedsWarning(), want)
+	}
+	if len(rec.Reason) > rules.MaxReasonBytes {
+		b.t.Errorf("%s: got a reason of %d bytes, want at most %d", when, len(rec.Reason), rules.MaxReasonBytes)
+	}
+}
