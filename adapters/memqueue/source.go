@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/broker/reconcilegroup"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -24,7 +25,7 @@ const retention = 4 * 24 * time.Hour
 // Source returns a new source. Give each worker its own.
 func (q *Queue) Source() queue.Source {
 	return &source{q: q, caps: queue.Capabilities{
-		Name:               "a queue in memory",
+		Name:               reconcilegroup.Memory(),
 		VisibilityTimeout:  q.cfg.VisibilityTimeout,
 		CompetingConsumers: true,
 		UniqueIDs:          true,

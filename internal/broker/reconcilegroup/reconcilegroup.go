@@ -1,0 +1,51 @@
+// Package reconcilegroup builds the names of the sources, which are also the default reconcile groups.
+//
+// A worker stores its group with every claim, and its reconciler looks up only the records that have the same group.
+// If a name changed, an upgraded worker would no longer find the unknown outcomes of the previous version.
+package reconcilegroup
+
+import "strings"
+
+// These phrases are part of the stored format, and are pinned in tests/compat. Never reword them.
+const (
+	storedQueuePrefix   = "the queue "
+	storedAccountPrefix = " of the account "
+	storedRegionPrefix  = " in "
+	storedTopicPrefix   = "the topic "
+	storedGroupPrefix   = " in the group "
+	storedTenantPrefix  = " for the tenant "
+	storedMemoryQueue   = "a queue in memory"
+)
+
+// SQS returns the group of an SQS queue. The account and the region may be empty.
+func SQS(queue, account, region string) string {
+	group := storedQueuePrefix + queue
+	if account != "" {
+		group += storedAccountPrefix + account
+	}
+	if region != "" {
+		group += storedRegionPrefix + region
+	}
+	return group
+}
+
+// SQSQueueName returns the queue's name in a group that [SQS] has built, with or without a tenant.
+func SQSQueueName(group string) (name string, ok bool) {
+	rest, ok := strings.CutPrefix(group, storedQueuePrefix)
+	if !ok {
+		return "", false
+	}
+	name, _, _ = strings.Cut(rest, " ")
+	return name, true
+}
+
+// Kafka returns the group of the workers that read a topic in a consumer group.
+func Kafka(topic, consumerGroup string) string {
+	return storedTopicPrefix + topic + storedGroupPrefix + consumerGroup
+}
+
+// Memory returns the group of an in-memory queue.
+func Memory() string { return storedMemoryQueue }
+
+// ForTenant narrows a group to the workers of one tenant.
+func ForTenant(group, tenant string) string { return group + storedTenantPrefix + tenant }
