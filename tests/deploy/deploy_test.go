@@ -116,6 +116,9 @@ func (d *deployment) wantWarmWrites(t *testing.T, want int) (ids []string) {
 		var out struct{ Table description }
 		d.read(t, "dynamodb:DescribeTable", fmt.Sprintf(`{"TableName": %q}`, name), &out)
 		ids = append(ids, out.Table.TableID)
+		if name == table && len(out.Table.GlobalSecondaryIndexes) == 0 {
+			t.Errorf("got no index on %s, want one", name)
+		}
 		for _, part := range append(out.Table.GlobalSecondaryIndexes, out.Table) {
 			if got := part.WarmThroughput.WriteUnitsPerSecond; got != want {
 				t.Errorf("%s %s is ready for %d write units, want %d", name, part.IndexName, got, want)

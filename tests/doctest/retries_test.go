@@ -85,6 +85,9 @@ func documentedBackoff(t *testing.T) (ranges []backoffRange) {
 			t.Errorf("got the row %s, want the shortest delay %v and the total %v", row[0], longest/2, total)
 		}
 	}
+	if len(ranges) == 0 {
+		t.Fatal("got no rows in retries.md, want the table of delays")
+	}
 	return ranges
 }
 

@@ -92,8 +92,11 @@ func (k *topic) fill(name string, each int) (keys []string) {
 
 func (k *topic) wantCommitted(offset int64) {
 	k.t.Helper()
-	for p, c := range k.GroupInfo("g").Commits["work"] {
-		if c.Offset != offset {
+	commits := k.GroupInfo("g").Commits["work"]
+	for p := range int32(2) {
+		if c, ok := commits[p]; !ok {
+			k.t.Errorf("got no commit for partition %d, want offset %d", p, offset)
+		} else if c.Offset != offset {
 			k.t.Errorf("%d is committed of partition %d, want %d", c.Offset, p, offset)
 		}
 	}

@@ -159,6 +159,9 @@ func TestOneOperationOverTwoTransportsRunsOnce(t *testing.T) {
 // wantFirst: the handler ran for one transport, the named one if any, and the other was replayed from the record.
 func (b *both) wantFirst(transport string, keys ...string) {
 	b.t.Helper()
+	if len(keys) == 0 {
+		b.t.Error("got no keys to check, want at least one")
+	}
 	for _, key := range keys {
 		all := slices.Sorted(slices.Values(slices.Concat(b.ran[key], b.replayed[key])))
 		if len(b.ran[key]) != 1 || !slices.Equal(all, []string{overKafka, overSQS}) ||

@@ -58,6 +58,9 @@ func readPage(t *testing.T) (text string, rows []row) {
 			rows = append(rows, row{cells[0], cells[1], cells[2], cells[3], cells[4]})
 		}
 	}
+	if len(rows) == 0 {
+		t.Fatalf("got no rows in %s, want the tables of facts", factsPage)
+	}
 	return string(raw), rows
 }
 

@@ -38,6 +38,9 @@ func (s *site) wantPaid(want ...refund) {
 
 func (s *site) wantAcked(events []consumer.Event) {
 	s.t.Helper()
+	if len(events) == 0 {
+		s.t.Error("got no events, want at least one ack")
+	}
 	for _, e := range events {
 		if e.Disposition != queue.Acked {
 			s.t.Errorf("got %+v, want an ack", e)

@@ -40,6 +40,9 @@ func TestMutantsOfTheRulesForJobsAreCaught(t *testing.T) {
 
 func wantCaught(t *testing.T, all []mutant) {
 	t.Helper()
+	if len(all) == 0 {
+		t.Fatal("got no mutants, want at least one")
+	}
 	for _, m := range all {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()

@@ -47,6 +47,9 @@ func requireInvariantsHold(t *testing.T, w runbooks.Scenario) (states int) {
 			t.Fatalf("the real code, in %+v:\n%s", w, c)
 		}
 	}
+	if found.States == 0 {
+		t.Fatalf("got no states in %+v, want at least one", w)
+	}
 	return found.States
 }
 
