@@ -1,11 +1,12 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -74,7 +75,8 @@ func (c *checker) run(ctx context.Context) {
 		c.addErrors(err)
 		return
 	}
-	c.addErrors(cons.Check(ctx))
+	err = cons.Check(ctx)
+	c.addErrors(cmp.Or(errors.Unwrap(err), err)) // The outer error only names the stub consumer.
 	if c.Worker.Queue == "" {
 		c.checkKafka(ctx)
 	}
@@ -169,34 +171,56 @@ func (c *checker) addWarningFindingIf(found bool, problem, fix string) {
 	}
 }
 
-// addErrors adds one finding for each joined error.
+// addErrors adds one finding for each line of an error, because [errors.Join] puts each error on its own line.
 func (c *checker) addErrors(err error) {
 	if err == nil {
 		return
 	}
-	head := "" // the heading of the indented lines that follow
-	whole := err.Error()
-	if rest, ok := strings.CutPrefix(whole, "consumer: "); ok { // Drop the stub consumer's quoted name.
-		if name, err := strconv.QuotedPrefix(rest); err == nil {
-			whole = strings.TrimPrefix(rest, name+": ")
-		}
-	}
-	for line := range strings.SplitSeq(strings.ReplaceAll(whole, dedupe.ErrMisconfigured.Error()+": ", ""), "\n") {
-		text := strings.TrimSpace(line)
-		cause := text
+	// Every finding is about the configuration, so none needs to say so.
+	whole := strings.ReplaceAll(err.Error(), dedupe.ErrMisconfigured.Error()+": ", "")
+	for _, problem := range splitProblems(whole) {
+		cause := problem
 		if c.Worker.Queue != "" { // AWS errors with the same cause differ in their request ids.
-			cause = text[strings.LastIndex(text, ": ")+1:]
+			cause = cmp.Or(rootCauseOf(problem, err), problem)
 		}
-		switch {
-		case c.hasFinding(cause): // Two calls can fail for the same cause.
-		case strings.HasSuffix(text, ":"):
-			head = text + " "
+		c.addErrorFindingIf(problem != "" && !c.hasFinding(cause), problem, "")
+	}
+}
+
+// splitProblems splits text into lines. The heading of an indented list is repeated before each of its items.
+func splitProblems(text string) (problems []string) {
+	heading, lines := "", strings.Split(text, "\n")
+	for i, line := range lines {
+		switch trimmed := strings.TrimSpace(line); {
 		case strings.HasPrefix(line, "\t"):
-			c.addErrorFindingIf(true, head+text, "")
+			problems = append(problems, heading+trimmed)
+		case i+1 < len(lines) && strings.HasPrefix(lines[i+1], "\t"):
+			heading = trimmed + " "
 		default:
-			c.addErrorFindingIf(text != "", text, "")
+			problems = append(problems, trimmed)
 		}
 	}
+	return problems
+}
+
+// rootCauseOf returns the text of the innermost error in err's tree that problem ends with, or "" if there is none.
+func rootCauseOf(problem string, err error) string {
+	wrapped := []error{errors.Unwrap(err)}
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		wrapped = joined.Unwrap()
+	}
+	for _, inner := range wrapped {
+		if inner == nil {
+			continue
+		}
+		if cause := rootCauseOf(problem, inner); cause != "" {
+			return cause
+		}
+	}
+	if strings.HasSuffix(problem, err.Error()) {
+		return err.Error()
+	}
+	return ""
 }
 
 func (c *checker) hasFinding(text string) bool {
