@@ -37,4 +37,7 @@ var (
 	// the new URL. This error makes the engine accept that request, instead of rejecting it as a different one with a
 	// reused key.
 	ErrRedirected = errors.New("the request was redirected")
+	// ErrUnclassifiedLines matches a comparison that is inconclusive because statement lines have no known status.
+	// The command then names the flags that classify them.
+	ErrUnclassifiedLines = errors.New("statement lines are not classified")
 )

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/sentinel"
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
 	"github.com/claimonce/claimonce/internal/tablescan"
 	"github.com/claimonce/claimonce/internal/triage"
@@ -22,11 +23,20 @@ const defaultMaxLatency = time.Hour
 // ErrInconclusive means that a comparison could not check all that it was asked to. The error says what to change.
 var ErrInconclusive = errors.New("compare: the comparison is inconclusive")
 
-func inconclusiveError(gaps []string) error {
-	if len(gaps) == 0 {
-		return nil
-	}
-	return fmt.Errorf("%w:\n  - %s", ErrInconclusive, strings.Join(gaps, "\n  - "))
+// An inconclusiveError lists what a comparison could not check. It matches [ErrInconclusive].
+type inconclusiveError struct {
+	gaps         []string
+	unclassified bool // One of the gaps asks the caller to classify lines.
+}
+
+func (e *inconclusiveError) Error() string {
+	return fmt.Sprintf("%v:\n  - %s", ErrInconclusive, strings.Join(e.gaps, "\n  - "))
+}
+
+func (e *inconclusiveError) Unwrap() error { return ErrInconclusive }
+
+func (e *inconclusiveError) Is(target error) bool {
+	return e.unclassified && target == sentinel.ErrUnclassifiedLines
 }
 
 // A Scope selects records. An empty field matches everything.

@@ -90,8 +90,8 @@ func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, e
 	unexplained, foreign := idx.unmatchedLines(func(l StatementLine) bool { return withKeys[l.File] })
 	p.Discrepancies = append(p.Discrepancies, unexplained...)
 	p.UnrelatedLines = foreign
-	if err := inconclusiveError(idx.unclearLineProblems()); err != nil {
-		return PaymentReport{}, err
+	if gaps, unclassified := idx.unclearLineProblems(); len(gaps) > 0 {
+		return PaymentReport{}, &inconclusiveError{gaps, unclassified}
 	}
 	return p, nil
 }

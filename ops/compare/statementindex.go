@@ -404,7 +404,8 @@ func describeProblemLocations(problem string, places []string) []string {
 }
 
 // unclearLineProblems describes the lines that concern a step, and whose meaning is unknown.
-func (idx *statementIndex) unclearLineProblems() []string {
+// unclassified reports whether the caller can classify any of them.
+func (idx *statementIndex) unclearLineProblems() (problems []string, unclassified bool) {
 	var cells, texts []string
 	seen := map[string]bool{}
 	for _, i := range slices.Sorted(maps.Keys(idx.unclassified)) {
@@ -422,12 +423,13 @@ func (idx *statementIndex) unclearLineProblems() []string {
 		}
 	}
 	slices.Sort(idx.conflicts)
-	return slices.Concat(
+	problems = slices.Concat(
 		describeProblemLocations("classify as paid, declined, returned or ignored", cells),
 		describeProblemLocations("these lines name a payment, but don't fit the header; "+
 			"ask the provider what they mean", texts),
 		describeProblemLocations("these lines share an id or have none, so one may be a second payment or a return; "+
 			"ask the provider, and see docs/runbooks.md#statement-lines-share-an-id", idx.conflicts))
+	return problems, len(cells) > 0
 }
 
 // unmatchedLines returns the lines that no step has matched. A line without a key is unrelated: it may be a fee, or a
