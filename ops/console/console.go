@@ -136,7 +136,7 @@ func New(cfg Config) (*Console, error) {
 		return nil, fmt.Errorf("console: %w", err)
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
-	client := triage.Client{Dedupe: cfg.Client.Dedupe, AuditSink: cfg.Client.AuditSink}
+	client := triage.Client{Dedupe: cfg.Client.Dedupe, AuditSink: cfg.Client.AuditSink, OmitFlags: true}
 	c := &Console{cfg: cfg, client: client, dlqBatches: map[string]*receivedDLQBatch{}}
 	pages, err := c.parsePageTemplates()
 	if err != nil {

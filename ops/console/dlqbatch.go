@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -143,7 +142,6 @@ func (c *Console) fillDLQBatch(ctx context.Context, req authorizedRequest, dlq *
 	dlq.heldBy = req.Name
 	dlq.heldUntil = cmp.Or(batch.HeldUntil, time.Now().Add(maxHoldTime))
 	for _, l := range batch.DeadLetters {
-		l.Explanation = strings.ReplaceAll(l.Explanation, " with --invalid", "") // The console needs no flag for that.
 		dlq.deadLetters = append(dlq.deadLetters, deadLetter{DeadLetter: l, RowID: rand.Text()})
 	}
 	dlq.releaseTimer = time.AfterFunc(time.Until(dlq.heldUntil), func() {
