@@ -84,7 +84,14 @@ func checkKeysOnlyIndex(ctx context.Context, w *awsEnv) error {
 	if err := eventually(ctx, indexTimeout, func() error { return w.wantIndexed(ctx, shard, want...) }); err != nil {
 		return err
 	}
-	items, err := w.queryIndex(ctx, shard)
+	var items []dynamoItem
+	err := eventually(ctx, indexTimeout, func() (err error) { // A later query may reach a replica that lags.
+		items, err = w.queryIndex(ctx, shard)
+		if err == nil && len(items) != len(want) {
+			return factDisprovedf("the index has %d items, not %d", len(items), len(want))
+		}
+		return err
+	})
 	if err != nil {
 		return err
 	}

@@ -152,6 +152,9 @@ func checkTxReasonPerAction(ctx context.Context, w *awsEnv) error {
 	if err != nil {
 		return err
 	}
+	if len(reasons) != len(puts) {
+		return factDisprovedf("%d actions were canceled with %d reasons", len(puts), len(reasons))
+	}
 	for i, r := range reasons {
 		if aws.ToString(r.Code) != "ConditionalCheckFailed" || attrValue(r.Item, "revision") != "old" {
 			return factDisprovedf("of three false conditions, reason %d is %q with the item %v",
