@@ -46,7 +46,7 @@ func newWorker(w *harness, name string) *worker {
 	cfg := w.cfg
 	cfg.Window = cmp.Or(cfg.Window, window)
 	cfg.Observe = func(_ context.Context, o dedupe.Transition) {
-		if n := incidents(o.Incident); n != "" {
+		if n := o.Incident.String(); n != "" {
 			w.say("incident: %s", n)
 		}
 	}

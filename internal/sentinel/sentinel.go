@@ -22,7 +22,7 @@ var (
 var (
 	ErrNotAllowed   = errors.New("not allowed by the record's state")
 	ErrDeclined     = errors.New("the step was declined")
-	ErrSkipped      = errors.New("the step is skipped")
+	ErrStepSkipped  = errors.New("the step is skipped")
 	ErrLeaseLost    = errors.New("lease lost")
 	ErrLeaseExpired = errors.New("lease expired: the store did not confirm it in time")
 	ErrDraining     = errors.New("worker is draining")

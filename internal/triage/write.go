@@ -29,13 +29,17 @@ func (c *Client) writeDecision(
 	cfg := c.engine().Config()
 	cfg.Window = c.dedupeWindowFor(rec)
 	cfg.Observe = func(ctx context.Context, t engine.Transition) {
+		var steps []dedupe.StepReport
+		for _, step := range t.Steps {
+			steps = append(steps, dedupe.StepReport(step))
+		}
 		e := audit.EntryOf(dedupe.Transition{
 			Event:  action, // The rules have one event for several actions.
 			Reason: reason, // The engine has shortened it for the record.
 
 			Key: t.Key, Fingerprint: t.Fingerprint, From: dedupe.State(t.From), To: dedupe.State(t.To),
 			Outcome: t.Outcome, Incident: t.Incident, Attempt: t.Attempt, Status: t.Status,
-			Operator: t.Operator, Err: t.Err, Steps: t.Steps,
+			Operator: t.Operator, Err: t.Err, Steps: steps,
 		})
 		addResolutionToAuditEntry(&e, rec, ev)
 		unaudited = writeOutcomeAuditEntry(ctx, c.AuditSink, e)
