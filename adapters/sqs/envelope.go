@@ -2,6 +2,7 @@ package sqs
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -353,7 +354,7 @@ const hintS3 = "the message looks like an S3 event: " +
 // sequencer, as in "photos/cat.jpg@ObjectCreated:Put@0066DA1CBF104C0D51". So each upload of an object is an operation.
 //
 // An event with several records has one key for all of them. If S3 repeated one of them alone, it would run again.
-func S3Key(m *queue.Message) (key string, ignore bool, err error) {
+func S3Key(_ context.Context, m *queue.Message) (key string, ignore bool, err error) {
 	if isS3TestEvent(string(m.Body)) {
 		return "", true, nil
 	}

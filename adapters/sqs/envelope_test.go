@@ -317,8 +317,9 @@ func TestDifferentS3EventsHaveDifferentKeys(t *testing.T) {
 		"Replication:OperationMissedThreshold": {"east", "west"},
 	} {
 		one := strings.Replace(event, "NAME", name, 1)
-		a, _, errA := adapter.S3Key(&queue.Message{Body: []byte(one)})
-		b, _, errB := adapter.S3Key(&queue.Message{Body: []byte(strings.Replace(one, change[0], change[1], 1))})
+		a, _, errA := adapter.S3Key(t.Context(), &queue.Message{Body: []byte(one)})
+		changed := strings.Replace(one, change[0], change[1], 1)
+		b, _, errB := adapter.S3Key(t.Context(), &queue.Message{Body: []byte(changed)})
 		if a == b || errA != nil || errB != nil {
 			t.Errorf("%s and %s: got the keys %s (%v) and %s (%v)", change[0], change[1], a, errA, b, errB)
 		}

@@ -143,7 +143,7 @@ func (p payout) Labels() map[string]string {
 
 // payoutKey plays two releases of the worker: the one after the outage knows the new field.
 // A real key function must always return the same key.
-func (p *provider) payoutKey(m *queue.Message) (key string, ignore bool, _ error) {
+func (p *provider) payoutKey(_ context.Context, m *queue.Message) (key string, ignore bool, _ error) {
 	var v payout
 	err := json.Unmarshal(m.Body, &v)
 	if v.ID == "" && p.up.Load() {

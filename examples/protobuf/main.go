@@ -22,21 +22,21 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-func decode(m *queue.Message) (*Order, error) {
+func decode(_ context.Context, m *queue.Message) (*Order, error) {
 	order := new(Order)
 	return order, proto.Unmarshal(m.Body, order)
 }
 
 // orderID is the idempotency key. An order without an id is dead-lettered.
-func orderID(m *queue.Message) (key string, ignore bool, err error) {
-	order, err := decode(m)
+func orderID(ctx context.Context, m *queue.Message) (key string, ignore bool, err error) {
+	order, err := decode(ctx, m)
 	return order.GetId(), false, err
 }
 
 // values tells a retry from another order with the same id. The bytes cannot, because a map's order varies.
 // If this list changes, retries of earlier orders are dead-lettered.
-func values(_ context.Context, m *queue.Message) (any, error) {
-	order, err := decode(m)
+func values(ctx context.Context, m *queue.Message) (any, error) {
+	order, err := decode(ctx, m)
 	return []any{order.GetAddress(), order.GetQuantities()}, err
 }
 

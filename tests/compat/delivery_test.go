@@ -275,7 +275,7 @@ func (d *delivery) consume(t *testing.T, source queue.Source) {
 		return d.pay(ctx, op)
 	})
 	if strings.HasSuffix(d.Settings, "bytes") {
-		cfg.Handler = consumer.Decode(func(*queue.Message) (int, error) { return 0, nil },
+		cfg.Handler = consumer.Decode(func(context.Context, *queue.Message) (int, error) { return 0, nil },
 			func(ctx context.Context, op *dedupe.Operation, _ int) (string, error) { return d.pay(ctx, op) })
 	}
 	if d.Settings == "Call" {

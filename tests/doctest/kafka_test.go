@@ -110,7 +110,9 @@ func _(cfg *consumer.Config, brokers []string) {
 
 func routedByTopic(depot *cluster, bank *busyBank) consumer.Config {
 	var cfg consumer.Config
-	cfg.RoutingKey = consumer.KeyFunc(func(m *queue.Message) (string, bool, error) { return m.Topic, false, nil })
+	cfg.RoutingKey = consumer.KeyFunc(func(_ context.Context, m *queue.Message) (string, bool, error) {
+		return m.Topic, false, nil
+	})
 	cfg.Routes = []consumer.Route{{
 		Operation: "ship", Types: []string{"orders.eu", "orders.us"},
 		Handler: consumer.Job(depot.Ship), Recovery: dedupe.AtLeastOnce(),
@@ -205,10 +207,10 @@ func saveOrDelete(customers *cluster) consumer.Config {
 	remove := func(ctx context.Context, _ *dedupe.Operation, m *queue.Message) (dedupe.Result, error) {
 		return dedupe.Result{}, customers.Delete(ctx, string(m.RecordKey))
 	}
-	position := consumer.KeyFunc(func(m *queue.Message) (string, bool, error) {
+	position := consumer.KeyFunc(func(_ context.Context, m *queue.Message) (string, bool, error) {
 		return fmt.Sprintf("%s@%d", m.ID, m.SentAt.UnixMilli()), false, nil // m.ID is topic/partition/offset.
 	})
-	cfg.RoutingKey = consumer.KeyFunc(func(m *queue.Message) (string, bool, error) {
+	cfg.RoutingKey = consumer.KeyFunc(func(_ context.Context, m *queue.Message) (string, bool, error) {
 		if m.Body == nil {
 			return "delete", false, nil
 		}

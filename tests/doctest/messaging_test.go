@@ -56,7 +56,7 @@ func TestKafkaPositionAsKeyRunsEachRecordThatIsSent(t *testing.T) {
 		k.produce("orders.eu", "", []byte("{}"))
 		k.produce("orders.eu", "", []byte("{}"))
 		cfg := basicKafkaConsumer(k)
-		cfg.Key = consumer.KeyFunc(func(m *queue.Message) (key string, ignore bool, err error) {
+		cfg.Key = consumer.KeyFunc(func(_ context.Context, m *queue.Message) (key string, ignore bool, err error) {
 			return fmt.Sprintf("%s@%d", m.ID, m.SentAt.UnixMilli()), false, nil // m.ID is topic/partition/offset.
 		})
 		if dead := k.work(cfg); len(dead) != 0 || len(k.effects) != 2 {

@@ -203,7 +203,7 @@ var cutover = time.Date(2027, time.March, 1, 0, 0, 0, 0, time.UTC)
 
 func splitAtTheCutover(f *fleet) (cfg consumer.Config) {
 	bank, mailer, old := f, f, theSwitch(f)
-	cfg.RoutingKey = consumer.KeyFunc(func(m *queue.Message) (name string, ignore bool, err error) {
+	cfg.RoutingKey = consumer.KeyFunc(func(_ context.Context, m *queue.Message) (name string, ignore bool, err error) {
 		var job struct {
 			Type      string    `json:"type"`
 			CreatedAt time.Time `json:"created_at"`

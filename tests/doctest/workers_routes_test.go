@@ -89,7 +89,7 @@ func thirdPartyEvents(bank *storefront) consumer.Config {
 
 func skippingViews(shop *storefront) consumer.Config {
 	cfg := threeRoutes(shop)
-	cfg.RoutingKey = consumer.KeyFunc(func(m *queue.Message) (name string, ignore bool, err error) {
+	cfg.RoutingKey = consumer.KeyFunc(func(_ context.Context, m *queue.Message) (name string, ignore bool, err error) {
 		name, _, err = m.Attribute("Operation-Name")
 		return name, name == "page-view", err
 	})

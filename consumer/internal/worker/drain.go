@@ -35,6 +35,7 @@ type shutdownSignals struct {
 	graceCtx context.Context // When it ends, a batch gives up sending outbox messages.
 	abandon  chan struct{}   // When it is closed, the worker no longer waits for handlers.
 
+	prepareCtx  context.Context // stopCtx with its deadline hidden
 	stopped     <-chan struct{} // stopCtx.Done()
 	cancelWork  context.CancelCauseFunc
 	cancelGrace context.CancelFunc
@@ -42,10 +43,20 @@ type shutdownSignals struct {
 
 func newShutdownSignals(stop context.Context) shutdownSignals {
 	s := shutdownSignals{stopCtx: stop, stopped: stop.Done(), abandon: make(chan struct{})}
+	s.prepareCtx = hiddenDeadlineContext{stop}
 	s.workCtx, s.cancelWork = context.WithCancelCause(context.WithoutCancel(stop))
 	s.graceCtx, s.cancelGrace = context.WithCancel(context.WithoutCancel(stop))
 	return s
 }
+
+// A hiddenDeadlineContext is canceled with its parent, but reports no deadline. Dialers and rate limiters that see a
+// deadline can fail before it arrives, and the worker would blame the message for an error that precedes the shutdown.
+//
+//nolint:containedctx // It is a context.
+type hiddenDeadlineContext struct{ context.Context }
+
+// Deadline implements [context.Context].
+func (hiddenDeadlineContext) Deadline() (time.Time, bool) { return time.Time{}, false }
 
 // drain sends the shutdown signals in order after stop has ended. It returns as soon as all work is done.
 // forHandlers is the time until their contexts end. forSettling is the time after [Config].GracePeriod.

@@ -171,7 +171,9 @@ func TestPolicyOfTheWorker(t *testing.T) {
 			Recovery: dedupe.AtLeastOnce(), Dedupe: dedupe.Config{Transactional: true},
 		}, book, "first", "second", "first")
 		// A worker reads the record before it rejects a message for its age.
-		ancient := consumer.CreatedAtFunc(func(*queue.Message) (time.Time, error) { return time.Unix(1, 0), nil })
+		ancient := consumer.CreatedAtFunc(func(context.Context, *queue.Message) (time.Time, error) {
+			return time.Unix(1, 0), nil
+		})
 		old := consumer.Config{Recovery: dedupetest.RecoveryWithoutLookups()}
 		old.CreatedAt = ancient
 		record(standard, dynamo.Config{}, old, refund, "plain-0", "too-old")

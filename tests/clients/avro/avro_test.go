@@ -22,6 +22,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -159,6 +160,23 @@ func TestOrdersSurviveAnOutageOfTheRegistryInOrder(t *testing.T) {
 		}
 		if got, want := len(all), backlog+4; got != want {
 			t.Errorf("got %d shipments, want %d", got, want)
+		}
+	})
+}
+
+func TestDecoderDoesNotCacheACancellation(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		orders := &decoder{registry: newRegistry(time.Second), reader: avro.MustParse(orderSchema)}
+		m := &queue.Message{Body: encode(current, "order-17", "1 Elm St")}
+		workertest.AdvanceFakeTime(time.Minute + time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := orders.decode(ctx, m); err == nil {
+			t.Fatal("got no error while the registry hangs, want one")
+		}
+		if _, err := orders.decode(t.Context(), m); err != nil {
+			t.Errorf("got %v with a new context, want the order", err)
 		}
 	})
 }

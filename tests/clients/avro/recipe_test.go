@@ -33,12 +33,12 @@ func config(registry *sr.Client, ship func(context.Context, *dedupe.Operation, O
 	cfg := consumer.Config{Operation: "ship", Recovery: dedupe.AtLeastOnce()}
 	orders := &decoder{registry: registry, reader: avro.MustParse(orderSchema)}
 	cfg.Handler = consumer.Decode(orders.decode, ship)
-	cfg.Key = consumer.KeyFunc(func(m *queue.Message) (string, bool, error) {
-		order, err := orders.decode(m)
+	cfg.Key = consumer.KeyFunc(func(ctx context.Context, m *queue.Message) (string, bool, error) {
+		order, err := orders.decode(ctx, m)
 		return order.ID, false, err
 	})
-	cfg.FingerprintInput = func(_ context.Context, m *queue.Message) (any, error) {
-		order, err := orders.decode(m)
+	cfg.FingerprintInput = func(ctx context.Context, m *queue.Message) (any, error) {
+		order, err := orders.decode(ctx, m)
 		return []any{order.Address, order.Quantity}, err
 	}
 	return cfg
@@ -57,12 +57,12 @@ type cachedSchema struct {
 	fetchedAt time.Time
 }
 
-func (d *decoder) decode(m *queue.Message) (order Order, _ error) {
+func (d *decoder) decode(ctx context.Context, m *queue.Message) (order Order, _ error) {
 	id, data, err := new(sr.ConfluentHeader).DecodeID(m.Body)
 	if err != nil {
 		return order, err
 	}
-	schema, err := d.schema(id)
+	schema, err := d.schema(ctx, id)
 	if err != nil {
 		return order, err
 	}
@@ -72,13 +72,16 @@ func (d *decoder) decode(m *queue.Message) (order Order, _ error) {
 
 // schema also caches errors, briefly. The worker receives nothing while its KeyFunc waits, so a registry that hangs
 // must not cost each record a timeout.
-func (d *decoder) schema(id int) (*avro.Schema, error) {
+func (d *decoder) schema(ctx context.Context, id int) (*avro.Schema, error) {
 	const errorTTL = 10 * time.Second
 	value, _ := d.cache.Load(id)
 	if c, ok := value.(cachedSchema); ok && (c.err == nil || time.Since(c.fetchedAt) < errorTTL) {
 		return c.schema, c.err
 	}
-	schema, err := d.fetch(id)
+	schema, err := d.fetch(ctx, id)
+	if err != nil && ctx.Err() != nil { // The caller gave up, which says nothing about the registry, so don't cache it.
+		return nil, err
+	}
 	if err != nil { // The worker never logs a decoder's error, because it may quote the record.
 		slog.Error("cannot load an Avro schema", "id", id, "err", err)
 	}
@@ -86,8 +89,8 @@ func (d *decoder) schema(id int) (*avro.Schema, error) {
 	return schema, err
 }
 
-func (d *decoder) fetch(id int) (*avro.Schema, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+func (d *decoder) fetch(ctx context.Context, id int) (*avro.Schema, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	found, err := d.registry.SchemaByID(ctx, id)
 	if e, ok := errors.AsType[*sr.ResponseError](err); ok && e.ErrorCode == sr.ErrSchemaNotFound.Code {

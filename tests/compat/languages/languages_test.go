@@ -4,6 +4,7 @@ package languages_test
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -72,14 +73,14 @@ func TestPythonAndNodeSendTheSameRequest(t *testing.T) {
 }
 
 func takeAnyKey(cfg *consumer.Config) {
-	cfg.Key = consumer.KeyFunc(func(m *queue.Message) (key string, ignore bool, err error) {
+	cfg.Key = consumer.KeyFunc(func(_ context.Context, m *queue.Message) (key string, ignore bool, err error) {
 		key, _, err = m.Attribute("Idempotency-Key")
 		return key, false, err
 	})
 }
 
 func takeUTCWithoutAZone(cfg *consumer.Config) {
-	cfg.CreatedAt = consumer.CreatedAtFunc(func(m *queue.Message) (time.Time, error) {
+	cfg.CreatedAt = consumer.CreatedAtFunc(func(_ context.Context, m *queue.Message) (time.Time, error) {
 		text, found, err := m.Attribute("Operation-Created-At")
 		if !found || err != nil {
 			return time.Time{}, err
