@@ -16,6 +16,9 @@ const (
 
 // A Message is one delivery of a message. A handler gets it from consumer.MessageFromContext, and usually needs only
 // its ID, Attributes and Body. The fields from Type on are for sources and tools.
+//
+// PolledAt, SentAtSource, FingerprintBody, EnvelopeField, Hint, FailingSince and Reassigned are not promised: any
+// release may change them.
 type Message struct {
 	ID           string // the broker's id, if it has one: the same on each redelivery, and new after a redrive
 	Group        string // messages of one group run one at a time and in order; empty means no order

@@ -47,11 +47,15 @@ var driverMethod = regexp.MustCompile(`^method \(\*?(Store|Source|Sender|SendFun
 
 // exceptedName matches the names of promised packages whose comments say that they are not promised.
 var exceptedName = regexp.MustCompile(`^(dedupe/outbox: func Stage|store/memstore: method .* All` +
-	`|ops/telemetry: method .* WatchAudit)\(`)
+	`|ops/telemetry: method .* WatchAudit|dedupe: method .* CompleteWith)\(`)
+
+// driverField matches the fields of promised types that only sources and stores need, and that no example uses.
+var driverField = regexp.MustCompile(`^type (Result struct, (Encoding|Size|Blob|BlobDigest)` +
+	`|Message struct, (PolledAt|SentAtSource|FingerprintBody|EnvelopeField|Hint|FailingSince|Reassigned)) `)
 
 func isPromised(folder, comment, name string) bool {
 	if part := promisedParts[folder]; part != nil && strings.Contains(comment, partPromised) {
-		return part.MatchString(name) && !promisedInDedupe.MatchString(name)
+		return part.MatchString(name) && !promisedInDedupe.MatchString(name) && !driverField.MatchString(name)
 	}
 	return !strings.Contains(comment, notPromised) && !driverMethod.MatchString(name) &&
 		!exceptedName.MatchString(folder+": "+name)
@@ -205,6 +209,9 @@ func declared(d *ast.GenDecl) (list []string) {
 
 func typeAndMembers(s *ast.TypeSpec) []string {
 	head := "type " + s.Name.Name + typeParams(s.TypeParams) + " "
+	if s.Assign.IsValid() {
+		head += "= "
+	}
 	var members []*ast.Field
 	switch t := s.Type.(type) {
 	case *ast.StructType:
@@ -212,9 +219,6 @@ func typeAndMembers(s *ast.TypeSpec) []string {
 	case *ast.InterfaceType:
 		head, members = head+"interface", t.Methods.List
 	default:
-		if s.Assign.IsValid() {
-			head += "= "
-		}
 		head += text(t)
 	}
 	list := []string{head}
