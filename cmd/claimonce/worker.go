@@ -58,7 +58,7 @@ func (a *app) loadKafkaCredentials(ctx context.Context, k *queueflags.KafkaFlags
 
 func addRenamedTopicFlag(cmd *cobra.Command, k *queueflags.KafkaFlags) {
 	cmd.Flags().StringSliceVar(&k.RenamedTopics, "renamed-topic", nil,
-		"`old=new` sends the dead letters of a Kafka topic that is gone to one in --topic")
+		"`old=new` sends a Kafka topic's dead letters to a successor or private topic in --topic")
 }
 
 // connectToWorkerBroker checks the worker's flags, and adds an SQS client or Kafka's credentials.

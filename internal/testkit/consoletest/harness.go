@@ -30,7 +30,7 @@ import (
 const AllPermissions = console.View | console.ViewResults | console.ViewBodies | console.Decide | console.Redrive
 
 // CompleteAllLabel is the suggestion that completes an operation with steps.
-const CompleteAllLabel = "The whole operation is done, so skip any further steps"
+const CompleteAllLabel = "The whole operation is done, so skip its remaining steps, database writes and messages"
 
 // ErrDown is the error of a part that a test has broken.
 var ErrDown = errors.New("the server is down")

@@ -31,8 +31,8 @@ type Queue struct {
 	// Config is the worker's configuration. It must name a DeadLetter topic. Group is used only to count the waiting
 	// messages, and may be empty. Required.
 	Config kafka.Config
-	// RenamedTopics sends the dead letters of a topic that is gone to its successor. Set it after you have renamed a
-	// topic. It maps the old name to Topic, or to one of Config.MoreTopics.
+	// RenamedTopics sends a topic's dead letters to another topic: its successor after a rename, or a private topic
+	// that other consumer groups don't read. It maps the original name to Topic, or to one of Config.MoreTopics.
 	//
 	// The default is none.
 	RenamedTopics map[string]string
@@ -131,7 +131,7 @@ func (q Queue) redriveTargetTopic(origin string) (string, error) {
 		return q.RenamedTopics[origin], nil
 	case origin != "":
 		return "", fmt.Errorf("it came from the topic %.249q, which is not named: "+
-			"add that topic to --topic, or use --renamed-topic if it is gone", origin)
+			"add that topic to --topic, or use --renamed-topic to send it to another", origin)
 	case len(q.Config.MoreTopics) > 0:
 		return "", errors.New("it does not say which topic it came from: " +
 			"find that out, then redrive its key with only that topic in --topic")
