@@ -280,6 +280,40 @@ func TestDebitOfTheOldCodeIsNotRepeated(t *testing.T) {
 	s.wantEffects(effects{bookings: 1, debited: 4200})
 }
 
+func TestDebitSeesWhatWasBookedWhileItWaitedForTheLock(t *testing.T) {
+	t.Parallel()
+	s, ctx := newService(t), t.Context()
+	book := func(tx pgx.Tx) error {
+		_, err := debit(ctx, tx, order)
+		return err
+	}
+	second := make(chan error, 1)
+	err := pgx.BeginFunc(ctx, s.db, func(tx pgx.Tx) error {
+		err := book(tx)
+		go func() { second <- pgx.BeginFunc(ctx, s.db, book) }()
+		for waiting := false; err == nil && !waiting && len(second) == 0; {
+			err = tx.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_locks
+				WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))`).Scan(&waiting)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := <-second; err != nil {
+		t.Fatal(err)
+	}
+	s.wantEffects(effects{bookings: 1, debited: 4200})
+}
+
+func TestUnfamiliarErrorCodeIsNeitherRetriedNorDeclined(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.bank.errorCode.Store(new("capture_timed_out"))
+	s.wantRun(s.pendingRowConfig(), consumertest.Unknown)
+	s.wantEffects(effects{row: "pending"})
+}
+
 func TestReusedKeyIsNotADecline(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -328,7 +362,7 @@ func TestRowThatWasSettledByHandIsNotCharged(t *testing.T) {
 func TestBadRequestIsNotADecline(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
-	s.bank.errorCode.Store(new("unknown_field"))
+	s.bank.errorCode.Store(new("invalid_request"))
 	s.wantRun(s.pendingRowConfig(), consumertest.DeadLettered)
 	s.wantEffects(effects{row: "pending"})
 	s.bank.errorCode.Store(nil)

@@ -96,13 +96,17 @@ func (g *Gateway) Charge(ctx context.Context, key string, o Order) (string, erro
 func classify(r provider.Response) provider.Classification {
 	var body struct{ Code string }
 	_ = json.Unmarshal(r.Body, &body) // A proxy's error page has no code.
-	switch {
-	case body.Code == "card_declined":
+	switch body.Code {
+	case "card_declined":
 		return dedupe.Permanent
-	case body.Code == "key_reused", body.Code == "duplicate_reference": // An earlier request may have paid.
-		return provider.Inconclusive
-	case r.Status == http.StatusBadRequest, r.Status == http.StatusUnprocessableEntity: // Our request is malformed.
+	case "invalid_request": // Nothing was charged, and a retry succeeds once the bug is fixed.
 		return dedupe.NotCommitted
+	case "key_reused", "duplicate_reference": // An earlier request may have paid.
+		return provider.Inconclusive
+	}
+	switch r.Status {
+	case http.StatusBadRequest, http.StatusPaymentRequired, http.StatusUnprocessableEntity:
+		return provider.Inconclusive // An unfamiliar code may follow a payment too.
 	}
 	return nil // The status has its default meaning.
 }
