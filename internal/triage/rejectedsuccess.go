@@ -25,7 +25,7 @@ func (a *OperatorAdvice) explainRejectedSuccess(rec store.Record) {
 	}
 	a.Text = slices.Insert(a.Text, 0, rejectedSuccessWarning)
 	completes := func(s SuggestedAction) bool { return s.Action == ActionResolve && s.Step == "" }
-	if len(a.Suggestions) > 0 && !slices.ContainsFunc(a.Suggestions, completes) {
+	if !rec.Terminal() && len(a.Suggestions) > 0 && !slices.ContainsFunc(a.Suggestions, completes) {
 		a.suggestCompletion(rec)
 	}
 }

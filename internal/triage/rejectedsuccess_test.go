@@ -35,6 +35,27 @@ func TestToolsWarnAfterARejectedSuccess(t *testing.T) {
 			})
 		})
 	}
+	t.Run("declined and terminated afterward", func(t *testing.T) {
+		withBacklog(t, func(t *testing.T, b backlog) {
+			recovery := dedupe.SameKey(time.Hour)
+			wantWarning := func(state dedupe.State) {
+				t.Helper()
+				rec := b.load("x")
+				text := strings.Join(b.Advise(rec).Text, " ")
+				if b.StateOf(rec) != state || !strings.Contains(text, "may have paid outside a step") ||
+					strings.Contains(text, "without an effect") {
+					t.Errorf("got %s and %q, want %s and only the warning", b.StateOf(rec), text, state)
+				}
+			}
+			b.attempt(job("x"), recovery, failsInStep(busy))
+			b.attempt(job("x"), recovery, runsSteps())
+			b.insist("x", triage.ActionAllowRetry)
+			b.attempt(job("x"), recovery, failsInStep(dedupe.Permanent(errors.New("insufficient funds"))))
+			wantWarning(dedupe.StateFailed)
+			b.insist("x", triage.ActionTerminate)
+			wantWarning(dedupe.StateTerminated)
+		})
+	})
 	t.Run("truncated reason and expired downstream key", func(t *testing.T) {
 		withBacklog(t, func(t *testing.T, b backlog) {
 			recovery := dedupe.SameKey(time.Hour)
