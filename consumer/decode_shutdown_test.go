@@ -118,3 +118,21 @@ func TestFunctionInterruptedOnLastDeliveryDoesNotMakeItsMessageInvalid(t *testin
 		h.WantDeadLetter("m-k", deadletter.Exhausted)
 	})
 }
+
+// Without its key, an operator could not match the dead letter with its record.
+func TestShutdownLetsLastDeliveryFinishReadingItsKey(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, h *harness) {
+		h.Queue.Shared, h.Queue.MaxReceives = true, 1
+		h.Config.Dedupe.MaxAttempts = 0
+		h.callBeforeClaim("KeyFunc", func(ctx context.Context) error {
+			return workertest.SleepContext(ctx, 2*time.Second)
+		})
+		h.Queue.Send(message("k", `{}`))
+		h.RunWorkerFor(time.Second)
+		h.WantDeadLetter("m-k", deadletter.Exhausted)
+		if len(h.Events) != 1 || h.Events[0].Key.ID != "k" {
+			t.Errorf("got the events %+v, want one with the key k", h.Events)
+		}
+	})
+}

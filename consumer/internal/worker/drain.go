@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/sentinel"
+	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -22,6 +23,8 @@ const (
 	abandonTimeout      = time.Second
 	// shutdownTimeout is how long after a stop the source may still be closing. It covers the rest of a long poll.
 	shutdownTimeout = 28 * time.Second
+	// LastDeliveryGrace is how long a shutdown waits for the key of a message that must be dead-lettered.
+	LastDeliveryGrace = 2 * time.Second
 	// minCloseTimeout is what the source gets after a long drain.
 	minCloseTimeout = 5 * time.Second
 )
@@ -35,15 +38,18 @@ type shutdownSignals struct {
 	graceCtx context.Context // When it ends, a batch gives up sending outbox messages.
 	abandon  chan struct{}   // When it is closed, the worker no longer waits for handlers.
 
-	prepareCtx  context.Context // stopCtx with its deadline hidden
-	stopped     <-chan struct{} // stopCtx.Done()
-	cancelWork  context.CancelCauseFunc
-	cancelGrace context.CancelFunc
+	prepareCtx         context.Context // stopCtx with its deadline hidden
+	lastDeliveryCtx    context.Context // canceled LastDeliveryGrace after stopCtx
+	stopped            <-chan struct{} // stopCtx.Done()
+	cancelWork         context.CancelCauseFunc
+	cancelGrace        context.CancelFunc
+	cancelLastDelivery context.CancelFunc
 }
 
 func newShutdownSignals(stop context.Context) shutdownSignals {
 	s := shutdownSignals{stopCtx: stop, stopped: stop.Done(), abandon: make(chan struct{})}
 	s.prepareCtx = hiddenDeadlineContext{stop}
+	s.lastDeliveryCtx, s.cancelLastDelivery = detachedctx.WithGracePeriod(stop, LastDeliveryGrace)
 	s.workCtx, s.cancelWork = context.WithCancelCause(context.WithoutCancel(stop))
 	s.graceCtx, s.cancelGrace = context.WithCancel(context.WithoutCancel(stop))
 	return s
@@ -70,6 +76,7 @@ func (w *Worker) drain(forHandlers, forSettling time.Duration) {
 		w.background.Wait()
 		close(done)
 	}()
+	defer w.cancelLastDelivery()
 	defer w.cancelGrace()
 	defer w.cancelWork(context.Canceled)
 	const reportEvery = 5 * time.Second
