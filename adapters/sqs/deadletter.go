@@ -21,14 +21,15 @@ var errNoDeadLetterQueue = fmt.Errorf("%w: the queue has no dead-letter queue, s
 	"give it a redrive policy or set Config.DeadLetterURL",
 	queue.ErrNoDeadLetterQueue)
 
-// deadLetter copies a message to the dead-letter queue, with attributes that say why, and then deletes the original.
+// deadLetter copies a message to the dead-letter queue, adding attributes that explain the failure, and then deletes
+// the original.
 func (s *Source) deadLetter(ctx context.Context, m *queue.Message, how queue.Settlement) error {
 	const what = "dead-letter a message of"
 	d, err := s.deliveryOf(what, m)
 	if err != nil {
 		return err
 	}
-	// If the delivery is lost, the worker that has the message now makes the copy.
+	// If this worker no longer holds the message, leave the dead-lettering to the worker that receives it next.
 	if err := d.currentState().errIfEnded(); err != nil {
 		return s.wrapError(what, err)
 	}
@@ -61,9 +62,9 @@ func (s *Source) copyToDeadLetterQueue(ctx context.Context, d *delivery, how que
 	return nil
 }
 
-// sendDeadLetter sends a copy. If that is too large or SQS rejects its content, it sends stubs: numbered messages that
-// each hold a piece of the original as JSON, for an operator to join. A message that stayed would hold up its FIFO
-// group.
+// sendDeadLetter sends a copy of the message to the dead-letter queue. If the copy is too large or SQS rejects its
+// content, it sends stubs instead, because leaving the message in the queue would block its FIFO group. Stubs are
+// numbered messages that each hold part of the JSON-encoded original, which an operator can reassemble.
 func (s *Source) sendDeadLetter(
 	ctx context.Context, f queueSettings, id string, d *delivery, content deadLetterAttributeBuilder,
 ) error {
@@ -102,25 +103,27 @@ func (d *delivery) traceAttribute() map[string]types.MessageSystemAttributeValue
 	}
 }
 
-// checkStillHeld fails if the delivery is known to be over, because the next worker would send a second copy.
-// If it cannot tell, it extends the visibility. A second copy is then possible, but it has the same idempotency key.
+// checkStillHeld returns an error if this worker is known to have lost the message, because the next receiver would
+// send a copy as well. When in doubt, it tries to extend the visibility timeout. That does not rule out a second copy,
+// but both copies would have the same idempotency key.
 func (s *Source) checkStillHeld(ctx context.Context, m *queue.Message, d *delivery) error {
 	switch {
 	case d.isHidden(time.Now()):
 		return nil
-	case d.visibilityRemaining() <= 0: // SQS hides a message for at most 12 hours after its receipt.
+	case d.visibilityRemaining() <= 0: // SQS hides a message for at most 12 hours after it is received.
 		return s.wrapError("dead-letter a message of", errMaxVisibility)
 	}
 	return s.Extend(ctx, m)
 }
 
 const (
-	// maxStubBytes also suits an older dead-letter queue whose settings the worker may not read.
+	// maxStubBytes is the maximum size of a stub. It matches the size limit of older queues, because the worker may
+	// lack permission to read the dead-letter queue's actual limit.
 	maxStubBytes = 256 << 10
-	// stubReservedBytes is kept for a stub's attributes other than the identity, which names the operation's record in
-	// the store.
+	// stubReservedBytes is the space reserved for a stub's attributes. The identity attribute, which identifies the
+	// operation's record in the store, is counted separately.
 	stubReservedBytes = 640
-	// maxStubs keeps one message from flooding a very small dead-letter queue.
+	// maxStubs prevents a single message from flooding a dead-letter queue that has a very low message size limit.
 	maxStubs = 16
 )
 
@@ -131,8 +134,8 @@ func isContentRejected(err error) bool {
 	return strings.HasPrefix(code, "InvalidParameterValue") || code == "InvalidMessageContents"
 }
 
-// sendDeadLetterStubs dead-letters a message that cannot be copied.
-// SQS keeps no original, so the stubs carry it in parts.
+// sendDeadLetterStubs dead-letters a message that cannot be copied as is. Because the original cannot be recovered from
+// SQS once it is deleted, its entire content is split across the stubs.
 func (s *Source) sendDeadLetterStubs(
 	ctx context.Context, f queueSettings, id string, d *delivery, content deadLetterAttributeBuilder,
 ) error {
@@ -162,7 +165,7 @@ func (s *Source) sendDeadLetterStubs(
 	return nil
 }
 
-// asJSON is the message as it was received, with the field names of SendMessage.
+// asJSON encodes the message as it was received, using the field names of the SendMessage API.
 func (d *delivery) asJSON() (string, error) {
 	attrs := map[string]map[string]any{}
 	for name, a := range d.attributes {
@@ -179,14 +182,14 @@ func (d *delivery) asJSON() (string, error) {
 func compactJSON(v any) (string, error) {
 	var out strings.Builder
 	e := json.NewEncoder(&out)
-	e.SetEscapeHTML(false) // Each escape takes five bytes more.
+	e.SetEscapeHTML(false) // Escaping would add five bytes per character.
 	if err := e.Encode(v); err != nil {
 		return "", fmt.Errorf("write the dead letter as JSON: %w", err)
 	}
 	return strings.TrimSuffix(out.String(), "\n"), nil
 }
 
-// splitText cuts valid UTF-8 between characters, into parts of at most size bytes.
+// splitText splits valid UTF-8 text at character boundaries into parts of at most size bytes.
 func splitText(text string, size int) (parts []string) {
 	for len(text) > size {
 		part := dlqmeta.Truncate(text, size)
@@ -202,11 +205,11 @@ func (s *Source) DeadLetterURL(ctx context.Context) (string, error) {
 	return f.deadLetterURL, err
 }
 
-// Redrive sends a dead letter to queueURL, and then deletes it here. The source must read the dead-letter queue. Unlike
-// claimonce redrive, it does not look at the operation's state first.
+// Redrive sends a dead letter to queueURL and then deletes it from the dead-letter queue, which must be the queue that
+// s reads. Unlike the claimonce redrive command, it does not check the operation's state first.
 //
-// The message gets its original attributes back, and keeps its age and m.Identity. On a FIFO queue it becomes the last
-// of its group. See also [Config].SourceQueueRetention.
+// The redriven message has its original attributes restored and keeps its age and m.Identity. On a FIFO queue, it goes
+// to the back of its message group. See also [Config].SourceQueueRetention.
 func (s *Source) Redrive(ctx context.Context, m *queue.Message, queueURL string) error {
 	const what = "redrive a message of"
 	d, err := s.deliveryOf(what, m)
@@ -233,26 +236,27 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, queueURL string)
 	return s.ack(ctx, m, nil)
 }
 
-// originalSentAt is when a dead letter was first sent, as far as that is known. SQS resets the timestamp when it moves
-// a message to a FIFO dead-letter queue. Without a better time, assume the greatest age: a message that looks too young
-// could run again after its record has expired.
+// originalSentAt estimates when a dead letter was originally sent. SQS resets the timestamp when it moves a message to
+// a FIFO dead-letter queue. If such a message has no other timestamp, it is assumed to be as old as possible, because
+// underestimating its age could let it run again after its record has expired.
 func (s *Source) originalSentAt(d *delivery) time.Time {
-	// If SourceQueueRetention is set, the queue's timestamp was already moved back by that much on receipt.
+	// If SourceQueueRetention is set, sentAt was already backdated by that amount when the message was received.
 	if d.onlyQueueTimestamp && s.cfg.SourceQueueRetention == 0 && isFIFO(s.url) {
 		return d.sentAt.Add(-maxRetention)
 	}
 	return d.sentAt
 }
 
-// redriveAttributes returns the message's original attributes, plus the time of its sending and the identity.
+// redriveAttributes returns the message's original attributes, plus attributes for its send time and identity.
 func (d *delivery) redriveAttributes(sent time.Time, identity string) map[string]types.MessageAttributeValue {
 	l := deadLetterAttributeBuilder{
 		settlement: queue.Settlement{Identity: identity}, sentAt: sent, original: d.original.values,
 	}
 	all, err := l.mergeMetadata(l.claimonceAttributes())
-	// Parsing takes our time attribute out of original, unless it is unreadable.
+	// AttributeSentAt remains in l.original only if it could not be parsed.
 	if _, unreadable := l.original[deadletter.AttributeSentAt]; unreadable || err != nil {
-		// Don't overwrite an unreadable time with a valid one. The age is unknown, so the worker must reject it again.
+		// Don't replace a malformed timestamp with a valid one. The message's age is unknown, so the worker must reject
+		// it again.
 		return l.original
 	}
 	return all

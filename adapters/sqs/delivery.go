@@ -16,24 +16,25 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A delivery is one receipt of a message. It is the Receipt of a [queue.Message].
+// A delivery tracks a message from the time it is received until it is settled. It is stored in the Receipt field of a
+// [queue.Message].
 //
 // Invariants:
-//   - The state only moves forward, in the order of its constants.
-//   - At most one change of its visibility is under way, and none starts once the state has left stateHeld.
+//   - The state only moves forward, in the order of the deliveryStage constants.
+//   - At most one visibility change is in flight, and a change can start only in stateHeld.
 //   - The fields above visibilityLock don't change after the message is handed out.
 type delivery struct {
 	source             *Source
 	message            *queue.Message
 	handle             string
-	receivedAt         time.Time                  // start of the poll; the twelve-hour limit starts no earlier
-	body               string                     // as received, because a handler may change the message
-	original           parsedDeadLetterAttributes // from before any dead-lettering
-	originalErr        error                      // why original could not be read
+	receivedAt         time.Time                  // when the poll began; earliest start of the 12-hour visibility limit
+	body               string                     // original body, kept because a handler may modify the message
+	original           parsedDeadLetterAttributes // attributes as they were before any dead-lettering
+	originalErr        error                      // error from parsing the dead-letter attributes, if any
 	sentAt             time.Time                  // when first sent; zero if unknown
-	onlyQueueTimestamp bool                       // the only timestamp is the queue's
+	onlyQueueTimestamp bool                       // whether SQS's SentTimestamp is the message's only timestamp
 	systemAttributes   map[string]string
-	attributes         map[string]types.MessageAttributeValue // as received
+	attributes         map[string]types.MessageAttributeValue // message attributes exactly as received
 
 	// visibilityLock serializes visibility changes.
 	// Without it, a canceled extension could arrive after the nack and hide the message again.
@@ -41,17 +42,17 @@ type delivery struct {
 
 	mu           sync.Mutex
 	state        deliveryStage
-	hiddenUntil  time.Time // hidden at least until then
-	maxVisibleAt time.Time // visible from then at the latest, even if every failed extension took effect
-	warned       bool      // the twelve-hour warning was logged
+	hiddenUntil  time.Time // the message stays hidden at least until this time
+	maxVisibleAt time.Time // latest time the message can become visible, even if failed extensions took effect
+	warned       bool      // whether the warning about the 12-hour visibility limit was logged
 }
 
-// deliveryStage says how far a delivery has come. A later constant overrides an earlier one.
+// deliveryStage is a stage in the lifecycle of a delivery. Later stages take precedence over earlier ones.
 type deliveryStage int
 
 const (
 	stateHeld deliveryStage = iota // held by this source
-	stateLost                      // SQS has rejected the handle
+	stateLost                      // SQS rejected the receipt handle
 	stateNacked
 	stateDeleted
 )
@@ -79,7 +80,8 @@ func (s *Source) newDelivery(m *types.Message, asked, hidden time.Time) *deliver
 	return d
 }
 
-// lockVisibility waits until no other change of visibility is under way. It fails if the delivery is no longer ours.
+// lockVisibility acquires visibilityLock, waiting for any visibility change in flight. It returns an error if the
+// source no longer holds the message.
 func (d *delivery) lockVisibility(ctx context.Context) error {
 	select {
 	case d.visibilityLock <- struct{}{}:
@@ -104,14 +106,15 @@ func (d *delivery) currentState() deliveryStage {
 	return d.state
 }
 
-// advanceState changes the state, unless the delivery is further already.
+// advanceState sets the state to s, unless the delivery has already reached a later stage.
 func (d *delivery) advanceState(s deliveryStage) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.state = max(d.state, s)
 }
 
-// recordExtension notes an extension until t. An extension that SQS has not confirmed may have taken effect too.
+// recordExtension records an attempt to keep the message hidden until t. Unconfirmed attempts are recorded too, because
+// SQS may have applied them.
 func (d *delivery) recordExtension(t time.Time, confirmed bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -123,9 +126,9 @@ func (d *delivery) recordExtension(t time.Time, confirmed bool) {
 	}
 }
 
-// hasVisibilityExpired reports whether the visibility timeout has certainly ended.
-// The visibility must not be changed then:
-// a standard queue obeys an old receipt handle, even while another worker has the message.
+// hasVisibilityExpired reports whether the visibility timeout has definitely expired. If it has, the caller must not
+// change the message's visibility, because a standard queue honors an old receipt handle even while another worker
+// holds the message.
 func (d *delivery) hasVisibilityExpired() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -157,8 +160,8 @@ func (s *Source) deliveryOf(what string, m *queue.Message) (*delivery, error) {
 	return d, nil
 }
 
-// trackDeliveriesLocked tracks new deliveries.
-// It forgets abandoned ones whose visibility has ended, which nobody will settle.
+// trackDeliveriesLocked adds ds to s.held. It also prunes deliveries whose visibility timeout has expired, because
+// abandoned deliveries would otherwise never be removed.
 func (s *Source) trackDeliveriesLocked(ds []*delivery) {
 	now := time.Now()
 	s.held = slices.DeleteFunc(s.held, func(d *delivery) bool { return !d.isHidden(now) })
@@ -186,7 +189,7 @@ func toQueueMessage(m *types.Message, d *delivery) *queue.Message {
 	for name, a := range m.MessageAttributes {
 		v.Attributes = append(v.Attributes, toQueueAttribute(name, a))
 	}
-	// SQS allows only ten attributes, so a dead letter may carry one of the producer's packed inside ours. Restore it.
+	// Restore the producer's attribute that was packed during dead-lettering to stay within SQS's limit of ten.
 	if _, beside := m.MessageAttributes[d.original.packedName]; d.original.packedName != "" && !beside {
 		v.Attributes = append(v.Attributes,
 			toQueueAttribute(d.original.packedName, d.original.values[d.original.packedName]))
@@ -199,11 +202,11 @@ func toQueueMessage(m *types.Message, d *delivery) *queue.Message {
 		v.Retention = d.source.cachedRetention()
 	}
 	v.ReceiveCount, _ = strconv.Atoi(m.Attributes[string(types.MessageSystemAttributeNameApproximateReceiveCount)])
-	// Find the earliest time at which the message can have been sent, because the store may have forgotten the key of
-	// an old one. SQS's own timestamp starts anew when we dead-letter a message, or when SQS moves it to a FIFO
-	// dead-letter queue.
+	// Find the earliest time at which the message could have been sent, because the record of an old message may have
+	// expired. SQS's timestamp is not enough: it is reset when we dead-letter a message and when SQS moves one to a
+	// FIFO dead-letter queue.
 	arrived := v.SentAt
-	// An envelope may hold an earlier time.
+	// Unwrapping backdates v.SentAt if the envelope has an earlier timestamp.
 	d.source.cfg.Envelope.unwrap(v, d.body, *d.source.keyAttributes.Load())
 	if d.originalErr != nil {
 		v.DecodeErr = fmt.Errorf("sqs: it was a dead letter: %w", d.originalErr)
@@ -223,8 +226,9 @@ func toQueueMessage(m *types.Message, d *delivery) *queue.Message {
 	return v
 }
 
-// WasMovedBySQS tells the operator's tools that no worker wrote this dead letter. It may have a reason all the same,
-// from an earlier dead-lettering, because AWS's own redrive keeps all attributes.
+// WasMovedBySQS reports whether this message was dead-lettered by SQS rather than by a worker. The operator tools use
+// it. Such a message may still carry a reason from an earlier dead-lettering, because AWS's built-in redrive preserves
+// all attributes.
 func (d *delivery) WasMovedBySQS() bool {
 	movedFrom := d.systemAttributes[string(types.MessageSystemAttributeNameDeadLetterQueueSourceArn)]
 	return movedFrom != "" || d.original.Reason == ""
@@ -232,30 +236,33 @@ func (d *delivery) WasMovedBySQS() bool {
 
 func toQueueAttribute(name string, v types.MessageAttributeValue) queue.Attribute {
 	if isBinaryDataType(aws.ToString(v.DataType)) {
-		// Clone the value, so that a handler cannot change the dead letter.
+		// Clone the value so that a handler's changes cannot end up in the dead-letter copy.
 		return queue.Attribute{Name: name, Value: slices.Clone(v.BinaryValue), Binary: true}
 	}
 	return queue.Attribute{Name: name, Value: []byte(aws.ToString(v.StringValue))}
 }
 
-// isBinaryDataType allows for custom type labels, as in Binary.png.
+// isBinaryDataType reports whether dataType is Binary, with or without a custom label (as in Binary.png).
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html
 func isBinaryDataType(dataType string) bool {
 	return dataType == "Binary" || strings.HasPrefix(dataType, "Binary.")
 }
 
 const (
-	// maxAdoptedAge is how long ago an adopted message may have been received. A batching window takes up to 5 min.
+	// maxAdoptedAge is the longest time assumed to pass between receiving a message and adopting it. Lambda's batching
+	// window alone can take up to 5 minutes.
 	maxAdoptedAge = 15 * time.Minute
-	// maxConcurrentExtends bounds the connections for a large batch. A Lambda function may have 1,024 open files.
+	// maxConcurrentExtends limits the number of connections opened for a large batch, because a Lambda function is
+	// limited to 1,024 file descriptors.
 	maxConcurrentExtends = 50 * maxBatchEntries
 )
 
-// Adopt takes over messages that your own code has received from the source's queue, with all their attributes. Pass
-// the result to Consumer.HandleBatch. On Lambda, package onlambda does both for you.
+// Adopt takes over messages that your own code received from the source's queue. The messages must include all their
+// attributes. Pass the result to Consumer.HandleBatch. On Lambda, package onlambda makes both calls for you.
 //
-// Adopt renews the visibility timeout of each message that is not fresh. It fails if queueARN names another queue, or
-// if the source has no client. [Source.Close] does not requeue adopted messages.
+// Adopt renews the visibility timeout of each message unless it is known to have just been received. It returns an
+// error if queueARN refers to a different queue or if the source cannot create its SQS client. [Source.Close] does not
+// requeue adopted messages.
 func (s *Source) Adopt(ctx context.Context, queueARN string, received []types.Message) ([]*queue.Message, error) {
 	if err := s.checkARNMatchesURL(queueARN); err != nil {
 		return nil, err
@@ -263,21 +270,22 @@ func (s *Source) Adopt(ctx context.Context, queueARN string, received []types.Me
 	if err := s.connectOnce.EnsureConnected(ctx); err != nil {
 		return nil, err
 	}
-	f, _ := s.cachedSettings(ctx) // The consumer's check reports the error, and nacks the messages.
-	// f.visibility is the queue's timeout, which the poller is assumed to use, or 0 if unknown. visibility is the one
-	// that the worker counts on, which Config.VisibilityTimeout may override.
+	f, _ := s.cachedSettings(ctx) // The consumer gets any error from Check and then nacks the messages.
+	// f.visibility is the queue's timeout (0 if unknown), which we assume the messages were received with. visibility
+	// is the timeout that the worker relies on. The two can differ if Config.VisibilityTimeout is set.
 	now, visibility := time.Now(), s.cachedVisibility()
 	var msgs, stale []*queue.Message
 	for i := range received {
 		m := &received[i]
 		d := s.newDelivery(m, now.Add(-maxAdoptedAge), firstReceiveTime(m).Add(f.visibility))
-		// Nobody tells us when this receive was, or for how long it hid the message.
+		// We don't know when the message was received or with what visibility timeout, so assume the maximum.
 		d.maxVisibleAt = now.Add(maxVisibility)
 		v := toQueueMessage(m, d)
 		v.Group = fifoGroupOf(s.url, m)
 		msgs = append(msgs, v)
-		// The worker starts a handler only in the first nine tenths of the timeout, so that much must be left.
-		// SQS tells only the time of the first receive. A redelivery therefore looks stale, and is renewed.
+		// The worker may start a handler at any point in the first 90% of the timeout, so at least that much must
+		// remain. SQS reports only when a message was first received, so a redelivered message looks stale and has its
+		// timeout renewed.
 		if f.visibility > 0 && !d.isHidden(now.Add(visibility/10*9)) {
 			stale = append(stale, v)
 		}
@@ -286,9 +294,9 @@ func (s *Source) Adopt(ctx context.Context, queueARN string, received []types.Me
 	return msgs, nil
 }
 
-// extendLambdaMessages extends the visibility of msgs, and marks those whose handles SQS rejects as revoked. A standard
-// queue may accept the handle of a message that somebody else has now. The claim on its idempotency key then prevents a
-// second run, as it does after any other error.
+// extendLambdaMessages extends the visibility timeout of msgs and marks a message as revoked if SQS rejects its receipt
+// handle. A standard queue may accept the handle even though another worker now holds the message. In that case, and
+// after any other error, the claim on the idempotency key prevents a second run.
 func (s *Source) extendLambdaMessages(ctx context.Context, msgs []*queue.Message) {
 	revoked := make(chan struct{})
 	close(revoked)
@@ -314,8 +322,8 @@ func firstReceiveTime(m *types.Message) time.Time {
 	return time.UnixMilli(ms)
 }
 
-// checkARNMatchesURL compares the source's URL with arn:aws:sqs:region:account:name.
-// Of an emulator's URL, only the name counts.
+// checkARNMatchesURL checks that arn, of the form arn:aws:sqs:region:account:name, refers to the source's queue. On an
+// emulator, only the queue name is compared.
 func (s *Source) checkARNMatchesURL(arn string) error {
 	same := strings.HasSuffix(arn, ":"+queueNameOf(s.url))
 	if region := awsRegionOf(s.url); region != "" {

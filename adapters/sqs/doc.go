@@ -3,32 +3,34 @@
 //	cfg.Source = sqs.Queue(queueURL)          // cfg is a consumer.Config
 //	cfg.Source = sqs.Queue(queueURL, sqs.SNS) // if the messages come through an SNS topic
 //
-// [Queue] takes its credentials and region from the AWS SDK's usual environment. To pass your own client, use [New].
+// [Queue] loads its credentials and region from the AWS SDK's default configuration. To pass your own client, use
+// [New].
 //
 // The source uses long polling, batches its deletes, and extends a message's visibility timeout while its handler runs.
-// SQS hides a message for at most 12 hours. A slower handler goes on, and the redelivered message waits for it.
+// SQS hides a message for at most 12 hours. A handler that takes longer keeps running, and the redelivered message
+// waits for it to finish.
 //
 // This package's API is promised: it changes only as docs/upgrading.md allows.
 //
 // # FIFO queues
 //
-// If the queue's name ends with .fifo, the messages of each MessageGroupId run one at a time and in order. A message
-// that waits for a retry holds up its group. The dead-letter queue must be FIFO too.
+// If the queue's name ends with .fifo, messages with the same MessageGroupId are processed one at a time, in order. A
+// message that is waiting for a retry blocks its group. The dead-letter queue must also be a FIFO queue.
 //
-// Give every send its own MessageDeduplicationId. If you use the idempotency key, SQS silently drops a deliberate
-// resend within five minutes. claimonce does not rely on the queue's deduplication.
+// Use a unique MessageDeduplicationId for every send. If you set it to the idempotency key, SQS silently drops a
+// message that you deliberately resend within five minutes. claimonce does not rely on SQS deduplication.
 //
 // # Dead letters
 //
-// The source copies a message that cannot run to the queue that the redrive policy names, and then deletes it. The copy
-// has the attributes of package [deadletter], which say why.
+// When a message cannot be processed, the source copies it to the dead-letter queue specified in the redrive policy and
+// then deletes the original. The copy carries attributes that explain the failure; see package [deadletter].
 //
-// Send dead letters back with claimonce redrive, which keeps their age. AWS's own redrive makes a message look new if
-// SQS itself had moved it, so it could run again after its record has expired. The attribute Operation-Created-At
-// prevents that. With StartMessageMoveTask, name the destination, because SQS knows the origin only of the messages
-// that it moved.
+// Use the claimonce redrive command to send dead letters back, because it preserves their age. If SQS itself
+// dead-lettered a message, AWS's built-in redrive makes the message look new, so it could run again after its record
+// has expired. Setting the Operation-Created-At attribute prevents this. If you use StartMessageMoveTask, specify the
+// destination queue, because SQS knows where a message came from only if SQS moved it.
 //
-// Set the queue's MaximumMessageSize 8 KiB below the dead-letter queue's, so that the reason fits beside any body. A
-// copy that does not fit is sent in up to 16 pieces with the attribute Claimonce-Stub, which never run. Join their
-// bodies in order to get the whole message as JSON.
+// Set the queue's MaximumMessageSize 8 KiB below the dead-letter queue's, to leave room for the added attributes. A
+// copy that is too large is split into as many as 16 messages, which have the Claimonce-Stub attribute and are never
+// processed. Concatenate their bodies in order to recover the original message as JSON.
 package sqs

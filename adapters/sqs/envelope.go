@@ -17,52 +17,54 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// This file unwraps the JSON that AWS services put around a payload. The wrapper can differ between duplicates, so most
-// of it must stay out of the fingerprint: by default a hash of a message's Type and Body (or FingerprintBody), stored
-// with its idempotency key. The same key with another fingerprint is dead-lettered as key reuse.
+// This file unwraps the JSON envelopes that AWS services put around a payload. Duplicates of a message can have
+// different envelopes, so most of the envelope must be excluded from the fingerprint. Otherwise a duplicate would have
+// the same key but a different fingerprint, and would be dead-lettered as key reuse. By default, the fingerprint stored
+// with an idempotency key is a hash of the message's Type and Body (or FingerprintBody).
 
-// An Envelope is the JSON that an AWS service puts around a payload. Pass [SNS], [EventBridge] or [S3] to [Queue], and
-// the handler gets the payload. The zero value means no envelope. A dead letter always keeps its envelope.
+// An Envelope is the JSON wrapper that an AWS service puts around a payload. Pass [SNS], [EventBridge] or [S3] to
+// [Queue] so that the handler receives the payload. The zero value means no envelope. A dead letter always keeps its
+// envelope.
 //
-// A queue with an envelope can also get raw messages, but each must have its key in an SQS attribute that
-// consumer.KeyAttribute reads. Such a message is never unwrapped, because a customer's JSON can look like an envelope.
-// Any other raw message is dead-lettered as idempotency_key_missing.
+// A source with an envelope also accepts raw messages, provided that each has its key in the SQS attribute that
+// consumer.KeyAttribute reads. Such a message is never unwrapped, because JSON supplied by a customer could look like
+// an envelope. Any other raw message is dead-lettered as idempotency_key_missing.
 type Envelope int
 
-// SNS unwraps notifications from an SNS topic. Message becomes the body, and MessageAttributes become the attributes.
-// Timestamp becomes the time of sending if it is earlier.
+// SNS unwraps notifications from an SNS topic. The notification's Message becomes the body, and its MessageAttributes
+// become the attributes. Its Timestamp is used as the send time if it is earlier than the SQS timestamp.
 //
-// If the key is an attribute, you can switch raw message delivery on or off at any time. With any other key, it must be
-// off. The signature is not verified, so let the queue's policy decide who may send.
+// If the idempotency key comes from an attribute, you can turn raw message delivery on or off at any time. Otherwise it
+// must be off. The SNS signature is not verified, so use the queue's access policy to restrict who can send.
 //
 // https://docs.aws.amazon.com/sns/latest/dg/sns-message-and-json-formats.html#http-notification-json
 const SNS Envelope = 1
 
-// EventBridge unwraps events from Amazon EventBridge, also inside an SNS notification. The event's detail becomes the
-// body, and its time becomes the time of sending if it is earlier. The attributes EventBridge-Id, EventBridge-Source,
-// EventBridge-Detail-Type and EventBridge-Account hold the rest.
+// EventBridge unwraps events from Amazon EventBridge, including those delivered through SNS. The event's detail becomes
+// the body, and its time is used as the send time if it is earlier than the message's timestamp. Its metadata is
+// available in the attributes EventBridge-Id, EventBridge-Source, EventBridge-Detail-Type and EventBridge-Account.
 //
-// Take the key from the detail, with consumer.KeyField, because a producer that retries PutEvents gets a new event id.
-// Use consumer.KeyAttribute("EventBridge-Id") only for events that AWS itself makes, such as scheduled ones. An event
-// that repeats a key with another source or detail type is dead-lettered as key reuse.
+// Use consumer.KeyField to read the key from the detail, because the event ID changes when a producer retries
+// PutEvents. Use consumer.KeyAttribute("EventBridge-Id") only for events that AWS itself generates, such as scheduled
+// events. An event that repeats a key with a different source or detail type is dead-lettered as key reuse.
 //
 // https://docs.aws.amazon.com/eventbridge/latest/ref/events-structure.html
 const EventBridge Envelope = 2
 
-// S3 reads event notifications from Amazon S3, also inside an SNS notification. For S3 events that come through
-// EventBridge, use [EventBridge].
+// S3 reads event notifications from Amazon S3, including those delivered through SNS. For S3 events that are delivered
+// through EventBridge, use [EventBridge].
 //
 //	cfg.Source = sqs.Queue(url, sqs.S3)
 //	cfg.Key = consumer.KeyFunc(sqs.S3Key)
 //
-// The body keeps its form, {"Records": [...]}, and is one operation with all its records. S3's test event is acked
-// without a run.
+// The body keeps the form {"Records": [...]}, and all of its records are handled as a single operation. S3's test event
+// is acked without running the handler.
 //
 // https://docs.aws.amazon.com/AmazonS3/latest/userguide/notification-content-structure.html
 const S3 Envelope = 3
 
-// unwrap removes the envelopes for the consumer. A dead letter keeps them.
-// keyAttributes are the attributes from which the consumer reads keys.
+// unwrap removes the envelopes from m before the consumer sees it. Dead letters are copied from the original body, so
+// they are not affected. keyAttributes lists the attributes from which the consumer reads idempotency keys.
 func (e Envelope) unwrap(m *queue.Message, body string, keyAttributes []string) {
 	if e == 0 {
 		m.EnvelopeField, m.Hint = describeClosedEnvelope(body)
@@ -97,13 +99,13 @@ func (e Envelope) unwrap(m *queue.Message, body string, keyAttributes []string) 
 	}
 }
 
-// isRaw reports whether the message's attributes rule out an envelope. AWS puts no key beside an envelope, so the usual
-// attribute counts even if the consumer doesn't read it.
+// isRaw reports whether m has a key attribute, which means that its body is not an envelope. AWS never sets a key
+// attribute on a message that it wraps, so the default key attribute counts even if the consumer doesn't read it.
 func isRaw(m *queue.Message, keyAttributes []string) bool {
 	return hasAnyAttribute(m, keyAttributes) || hasAnyAttribute(m, []string{queue.DefaultKeyAttribute})
 }
 
-// hasAnyAttribute also counts an attribute that is binary or ambiguous.
+// hasAnyAttribute reports whether m has any of the named attributes, even one whose value is binary or ambiguous.
 func hasAnyAttribute(m *queue.Message, names []string) bool {
 	return slices.ContainsFunc(names, func(name string) bool {
 		_, has, _ := m.Attribute(name)
@@ -111,7 +113,7 @@ func hasAnyAttribute(m *queue.Message, names []string) bool {
 	})
 }
 
-// missingEnvelopeError rejects a message that has neither a key attribute nor the source's envelope.
+// missingEnvelopeError returns the error for a message that has neither a key attribute nor the expected envelope.
 func (e Envelope) missingEnvelopeError(body string, keyAttributes []string) error {
 	if _, hint := describeClosedEnvelope(body); hint != "" && hint != hintSNSNotification {
 		return fmt.Errorf("%w: %s", dedupe.ErrMissingKey, hint)
@@ -120,8 +122,8 @@ func (e Envelope) missingEnvelopeError(body string, keyAttributes []string) erro
 	return rawMessageError("it is not "+names[e], keyAttributes)
 }
 
-// rawMessageError rejects a raw message that lacks the consumer's key attribute. If such messages ran, their producer
-// would keep sending them, and one of their bodies could pose as an envelope.
+// rawMessageError returns the error for a raw message that lacks the consumer's key attribute. Accepting such messages
+// would let a producer rely on them, which is unsafe because a raw body could then be mistaken for an envelope.
 func rawMessageError(whyRaw string, keyAttributes []string) error {
 	advice := "the worker's Key is not a KeyAttribute, so its queue takes only envelopes: " +
 		"send raw messages to a queue without an envelope"
@@ -131,9 +133,9 @@ func rawMessageError(whyRaw string, keyAttributes []string) error {
 	return fmt.Errorf("%w: the message is raw, because %s; %s", dedupe.ErrMissingKey, whyRaw, advice)
 }
 
-// describeClosedEnvelope recognizes an envelope that stays closed. hint is advice for the error about a missing key or
-// payload. field names the JSON member with the payload, if any, so that the consumer can reject the message if the
-// handler's type lacks that member.
+// describeClosedEnvelope detects an envelope in a body that the source will not unwrap. field is the JSON field that
+// holds the payload, if any, so that the consumer can reject the message if the handler's input type lacks that field.
+// hint is advice to include in an error about a missing key or payload.
 func describeClosedEnvelope(body string) (field, hint string) {
 	switch snsKindOf(body) {
 	case kindSubscription:
@@ -144,7 +146,7 @@ func describeClosedEnvelope(body string) (field, hint string) {
 	return describeClosedEvent(body)
 }
 
-// describeClosedEvent is describeClosedEnvelope for the events of EventBridge and S3.
+// describeClosedEvent is like describeClosedEnvelope, but detects only EventBridge and S3 events.
 func describeClosedEvent(body string) (field, hint string) {
 	switch {
 	case isEventBridgeEvent(body):
@@ -155,11 +157,12 @@ func describeClosedEvent(body string) (field, hint string) {
 	return "", ""
 }
 
-// hintRaw gives no advice, because a forged payload would run if an operator resent the body without its attribute.
+// hintRaw deliberately suggests no fix. If an operator resent the body without the key attribute, a forged envelope
+// would be unwrapped and its payload would run.
 const hintRaw = "the body looks like an envelope, but a message with a key attribute is raw, and is never unwrapped"
 
-// backdateSentAt makes sent the message's time of sending if it is earlier. clock says where it comes from. The age
-// matters, because a message may be so old that the store has forgotten its idempotency key.
+// backdateSentAt sets m.SentAt to sent if sent is earlier. clock describes where that timestamp came from. The true age
+// matters because the record for an old message's idempotency key may have expired.
 func backdateSentAt(m *queue.Message, sent time.Time, clock string) {
 	if !optionaltime.Earliest(m.SentAt, sent).Equal(m.SentAt) {
 		m.SentAt = sent
@@ -175,7 +178,7 @@ const (
 		"confirm it as SNS documents, then delete the message"
 )
 
-// unwrapSNS opens an SNS notification and returns its payload.
+// unwrapSNS unwraps the SNS notification in body into m and returns its payload.
 func unwrapSNS(m *queue.Message, body string) (string, error) {
 	var n snsNotification
 	object, err := jsondecode.ParseObject(body)
@@ -196,13 +199,13 @@ const (
 	kindSubscription = "SubscriptionConfirmation"
 )
 
-// snsKindOf returns the kind of an SNS message, or "".
-// Every value of a repeated member counts, so a body that could be read as a notification never runs as something else.
+// snsKindOf returns the type of the SNS message in body, or "" if it is not recognized. If a JSON field is duplicated,
+// all of its values are checked, so that a body that could be read as a notification is never treated as anything else.
 func snsKindOf(body string) string {
 	if !strings.Contains(body, `"TopicArn"`) { // This cheap test rules out most messages.
 		return ""
 	}
-	o, _ := jsondecode.ParseObject(body) // After an error, it has the members that came before.
+	o, _ := jsondecode.ParseObject(body) // On error, the result holds the fields parsed so far.
 	if !o.HasStringValue("TopicArn", "") || !o.HasStringValue("MessageId", "") {
 		return ""
 	}
@@ -255,13 +258,14 @@ func parseSNSAttributes(o jsondecode.OrderedObject) ([]queue.Attribute, error) {
 	if err != nil {
 		return nil, fmt.Errorf("its MessageAttributes: %w", err)
 	}
-	// There can be tens of thousands, so searching the list would take seconds.
+	// Detect duplicates with a map. There can be tens of thousands of attributes, so linear searches would take
+	// seconds.
 	seen := make(map[string]bool, len(list))
 	var out []queue.Attribute
 	for _, m := range list {
 		a, err := parseSNSAttribute(m, seen[m.Name])
 		if err != nil {
-			// Leave the name out, because a sender can put anything into it.
+			// Omit the attribute's name from the error, because it is untrusted input.
 			return nil, fmt.Errorf("an attribute in it: %w", err)
 		}
 		seen[m.Name] = true
@@ -270,7 +274,7 @@ func parseSNSAttributes(o jsondecode.OrderedObject) ([]queue.Attribute, error) {
 	return out, nil
 }
 
-// parseSNSAttribute decodes one SNS attribute. A String.Array stays JSON text.
+// parseSNSAttribute decodes one SNS attribute. A String.Array value is left as JSON text.
 func parseSNSAttribute(m jsondecode.ObjectMember, twice bool) (a queue.Attribute, err error) {
 	if twice {
 		return a, errors.New("its name stands twice")
@@ -286,7 +290,7 @@ func isEventBridgeEvent(body string) bool {
 	if !strings.Contains(body, `"detail-type"`) {
 		return false
 	}
-	event, _ := jsondecode.ParseObject(body) // After an error, it has the members that came before.
+	event, _ := jsondecode.ParseObject(body) // On error, the result holds the fields parsed so far.
 	return event.Has("detail-type") && event.Has("source") && event.Has("id")
 }
 
@@ -326,16 +330,16 @@ func extractEventDetail(m *queue.Message, event jsondecode.OrderedObject) error 
 		}
 		backdateSentAt(m, sent, "the EventBridge event's time, which its producer may set")
 	}
-	// "Requested" and "Cancelled" may carry the same detail. The second must not pass for a duplicate.
+	// Events of different types, such as "Requested" and "Cancelled", may have the same detail. Set Type so that they
+	// are not mistaken for duplicates.
 	m.Type = strconv.Itoa(len(values["Source"])) + ":" + values["Source"] + values["Detail-Type"]
 	m.Body = unquoteEventDetail(event, detail)
 	m.Hint = "the body is the event's detail, so if your pointer starts with /detail, drop /detail"
 	return nil
 }
 
-// unquoteEventDetail returns the object inside a detail that is a string.
-// EventBridge Scheduler sends its detail as "{}".
-// Any other detail stays as it is.
+// unquoteEventDetail unquotes detail if it is a string that contains a JSON object, such as the "{}" that EventBridge
+// Scheduler sends. Any other detail is returned unchanged.
 func unquoteEventDetail(event jsondecode.OrderedObject, detail []byte) []byte {
 	if !bytes.HasPrefix(detail, []byte(`"`)) {
 		return detail
@@ -350,10 +354,12 @@ func unquoteEventDetail(event jsondecode.OrderedObject, detail []byte) []byte {
 const hintS3 = "the message looks like an S3 event: " +
 	"open the queue with sqs.Queue(url, sqs.S3), and set the worker's Key to consumer.KeyFunc(sqs.S3Key)"
 
-// S3Key is the key of an S3 event, for consumer.KeyFunc. It names the bucket, the object, the kind of event and S3's
-// sequencer, as in "photos/cat.jpg@ObjectCreated:Put@0066DA1CBF104C0D51". So each upload of an object is an operation.
+// S3Key returns the idempotency key of an S3 event, for use with consumer.KeyFunc. The key consists of the bucket, the
+// object key, the event name and S3's sequencer, as in "photos/cat.jpg@ObjectCreated:Put@0066DA1CBF104C0D51", so each
+// upload of an object is a separate operation.
 //
-// An event with several records has one key for all of them. If S3 repeated one of them alone, it would run again.
+// An event with several records gets a single combined key. If S3 later resent one of those records on its own, that
+// record would be processed again.
 func S3Key(_ context.Context, m *queue.Message) (key string, ignore bool, err error) {
 	if isS3TestEvent(string(m.Body)) {
 		return "", true, nil
@@ -366,7 +372,7 @@ func S3Key(_ context.Context, m *queue.Message) (key string, ignore bool, err er
 	return strings.Join(ids, " "), false, err
 }
 
-// An s3Record holds the fields of an S3 event that are the same in its duplicates.
+// An s3Record holds the fields of an S3 event record that stay the same across duplicate deliveries.
 type s3Record struct {
 	EventName string    `json:"eventName"`
 	EventTime time.Time `json:"eventTime,omitzero"`
@@ -392,7 +398,8 @@ func (r s3Record) id() string {
 	if !r.hasUniqueSequencer() {
 		parts = append(parts, r.EventTime.UTC().Format(time.RFC3339Nano), r.S3.Object.VersionID, r.Replication.Rule)
 	}
-	// This keeps the parts apart. S3 has URL-encoded the object's key, so none of its own changes.
+	// Escape the separators to keep the ID unambiguous. Object keys are unaffected, because S3 already URL-encodes
+	// them.
 	separators := strings.NewReplacer("@", "%40", " ", "+")
 	for i, part := range parts {
 		parts[i] = separators.Replace(part)
@@ -400,23 +407,24 @@ func (r s3Record) id() string {
 	return strings.TrimRight(strings.Join(parts, "@"), "@")
 }
 
-// localStackS3Sequencer is the one in AWS's documentation. LocalStack gives it to every event.
+// localStackS3Sequencer is the example sequencer from the AWS documentation, which LocalStack uses for every event.
 const localStackS3Sequencer = "0055AED6DCD90281E5"
 
-// hasUniqueSequencer reports whether the sequencer tells events apart. S3 promises that only for puts and deletes.
+// hasUniqueSequencer reports whether r's sequencer distinguishes it from other events for the same object. S3
+// guarantees this only for puts and deletes.
 func (r s3Record) hasUniqueSequencer() bool {
 	return r.S3.Object.Sequencer != "" && r.S3.Object.Sequencer != localStackS3Sequencer &&
 		(strings.HasPrefix(r.EventName, "ObjectCreated:") || strings.HasPrefix(r.EventName, "ObjectRemoved:"))
 }
 
-// parseS3Records sorts the records by their ids.
+// parseS3Records returns the records of an S3 event, sorted by ID.
 func parseS3Records(body []byte) ([]s3Record, error) {
 	var event struct{ Records []s3Record }
 	if json.Unmarshal(body, &event) != nil || len(event.Records) == 0 {
 		return nil, errors.New("the body is not an S3 event with Records; if it comes through SNS, set sqs.S3")
 	}
 	for _, r := range event.Records {
-		name := r.S3.Object.Key // encoding/json makes different invalid texts equal.
+		name := r.S3.Object.Key // encoding/json turns invalid UTF-8 into U+FFFD, so distinct keys could collide.
 		if r.S3.Bucket.Name == "" || name == "" || strings.ContainsRune(name, '\ufffd') ||
 			!r.hasUniqueSequencer() && r.EventTime.IsZero() {
 			return nil, errors.New("a record of the S3 event lacks its bucket, its object, or both sequencer and time")
@@ -435,7 +443,8 @@ func isS3TestEvent(body string) bool {
 		!o.Has("Records")
 }
 
-// parseS3Event says which parts of an S3 event its duplicates share.
+// parseS3Event sets m.FingerprintBody to the parts of an S3 event that stay the same across duplicates, and backdates m
+// to the time of the event.
 func parseS3Event(m *queue.Message) error {
 	records, err := parseS3Records(m.Body)
 	if err != nil {
@@ -446,6 +455,6 @@ func parseS3Event(m *queue.Message) error {
 		records[i].EventTime = time.Time{}
 	}
 	m.Hint = "set the worker's Key to consumer.KeyFunc(sqs.S3Key)"
-	m.FingerprintBody, _ = json.Marshal(map[string]any{"Records": records}) // These types always encode.
+	m.FingerprintBody, _ = json.Marshal(map[string]any{"Records": records}) // Marshal cannot fail for these types.
 	return nil
 }

@@ -20,10 +20,10 @@ var (
 	errHandleRejected = fmt.Errorf("%w: SQS rejected its handle in an earlier call", queue.ErrNotHeld)
 )
 
-// batchEntryError is why one entry of a batch failed.
+// batchEntryError describes the failure of a single entry in a batch request.
 type batchEntryError struct {
 	code, message string
-	retryable     bool // the entry may be retried
+	retryable     bool
 }
 
 // Error implements error.
@@ -34,7 +34,7 @@ func (e *batchEntryError) Error() string {
 	return e.code + ": " + e.message
 }
 
-// errorCode gives the error code without the prefixes that it has in the older protocol.
+// errorCode returns the SQS error code of err, without any protocol-specific prefix.
 func errorCode(err error) string {
 	code := ""
 	if e, ok := errors.AsType[*batchEntryError](err); ok {
@@ -77,9 +77,10 @@ func (s *Source) wrapQueueError(what, name string, err error) error {
 // isHandleRejected reports whether SQS rejected the receipt handle, which ends the delivery.
 func isHandleRejected(err error) bool { return invalidReceiptHandleReason(err) != "" }
 
-// invalidReceiptHandleReason says why a receipt handle is no longer valid, or returns "".
-// SQS returns InvalidParameterValue both for such a handle and for a visibility beyond twelve hours, and only the text
-// tells them apart. It checks codes as well as types, because batch entries and other servers give no typed errors.
+// invalidReceiptHandleReason explains why SQS rejected a receipt handle, or returns "" if err is some other error. It
+// has to inspect the error text, because SQS returns InvalidParameterValue both for a stale handle and for a visibility
+// timeout beyond the 12-hour limit. It checks error codes as well as types, because errors from batch entries and from
+// SQS-compatible servers are untyped.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ChangeMessageVisibility.html
 func invalidReceiptHandleReason(err error) string {
 	const (
@@ -115,10 +116,10 @@ func isQueueMissing(err error) bool {
 	return code == "QueueDoesNotExist" || code == "NonExistentQueue"
 }
 
-// errorAdvice says how to fix an error, or returns "" if a retry may help.
+// errorAdvice returns advice on how to fix err, or "" if a retry may succeed.
 func errorAdvice(err error) string {
 	if isQueueMissing(err) {
-		// SQS also says so to a caller without permission:
+		// SQS also reports a queue as missing if the caller lacks permission to access it:
 		// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/troubleshooting-api-errors.html
 		return "the queue does not exist, or these credentials may not see it: " +
 			"check its URL, the account, the region and the permissions"
@@ -152,8 +153,9 @@ func errorAdvice(err error) string {
 	return ""
 }
 
-// isKMSKeyError reports whether the queue's KMS key cannot be used until an operator acts.
-// A call's error has the code of the older protocol, which AWS sends in a header. A batch entry's may have either.
+// isKMSKeyError reports whether err means that the queue's KMS key is unusable until an operator intervenes. Each code
+// has two spellings: a failed request uses the one from the legacy Query protocol, which AWS sends in a header, while a
+// failed batch entry may use either.
 func isKMSKeyError(err error) bool {
 	switch errorCode(err) {
 	case "KmsAccessDenied", "KmsDisabled", "KmsInvalidKeyUsage", "KmsInvalidState", "KmsNotFound", "KmsOptInRequired",
@@ -164,7 +166,8 @@ func isKMSKeyError(err error) bool {
 	return false
 }
 
-// redactHandles removes receipt handles from an error's text. A reader of the log could use one to delete the message.
+// redactHandles removes receipt handles from an error's text, because someone reading the logs could use a handle to
+// delete the message.
 func redactHandles(err error, handles []string) error {
 	if err == nil {
 		return nil
@@ -187,7 +190,7 @@ func redactSecret(text, secret string) string {
 	return strings.ReplaceAll(text, secret, "…")
 }
 
-// A redactedError has another text than the error that it wraps.
+// A redactedError wraps an error and replaces its text with a redacted version.
 type redactedError struct {
 	err  error
 	text string
@@ -197,7 +200,7 @@ func (e *redactedError) Error() string { return e.text }
 
 func (e *redactedError) Unwrap() error { return e.err }
 
-// quotaHint explains a quota error. Nothing is lost, because the consumer retries with a back-off.
+// quotaHint explains a quota error. Such errors do not lose messages, because the consumer retries with backoff.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-queues.html
 func quotaHint(err error) string {
 	if errorCode(err) != "OverLimit" {

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// localClient returns a client of an SQS that runs in this process.
+// localClient returns a client for an in-process SQS emulator.
 func localClient() *awssqs.Client {
 	return awssqs.New(awssqs.Options{
 		Region:      "us-east-1",
@@ -25,7 +25,7 @@ func localClient() *awssqs.Client {
 	})
 }
 
-// createQueue makes a queue with these messages, and returns its URL.
+// createQueue creates a queue, sends the given messages to it, and returns its URL.
 func createQueue(client *awssqs.Client, name string, bodies ...string) string {
 	ctx := context.Background()
 	url := must(client.CreateQueue(ctx, &awssqs.CreateQueueInput{QueueName: &name})).QueueUrl
@@ -42,7 +42,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// Queue makes no call, and takes its client from the SDK's environment. The result is the Source of a consumer.Config.
+// Queue uses the AWS SDK's default configuration and makes no network calls. Use the result as the Source in a
+// consumer.Config.
 func ExampleQueue() {
 	const url = "https://sqs.eu-west-1.amazonaws.com/123456789012/refunds"
 	source := sqs.Queue(url, sqs.SNS, sqs.Config{VisibilityTimeout: time.Minute})
@@ -75,7 +76,8 @@ func ExampleNew() {
 	// close: <nil>
 }
 
-// Send a dead letter back, so that it keeps its age. Unlike claimonce redrive, this does not look at its record.
+// Redrive sends a dead letter back to its queue and preserves its age. Unlike the claimonce redrive command, it does
+// not check the operation's record.
 func ExampleSource_Redrive() {
 	ctx, client := context.Background(), localClient()
 	refunds := createQueue(client, "refunds", `{"cents":4200}`)
@@ -107,14 +109,14 @@ func ExampleS3Key() {
 	// Output: photos/cat.jpg@ObjectCreated:Put@0066DA1CBF104C0D51 <nil>
 }
 
-// A sender publishes the messages that a handler has given to outbox.Send.
+// A sender publishes the messages that a handler passes to outbox.Send.
 func ExampleNewSender() {
 	ctx, client := context.Background(), localClient()
 	receipts := createQueue(client, "receipts")
 
 	sender := sqs.NewSender(sqs.SenderConfig{Client: client})
 
-	// Normally the sender is the Dedupe.Sender of a consumer.Config, and the engine makes this call.
+	// Normally you set the sender as Dedupe.Sender in a consumer.Config, and claimonce calls Send for you.
 	fmt.Println(sender.Send(ctx, store.OutboxBatch{
 		Key:      store.Key{Operation: "refund", ID: "refund-17"},
 		Messages: []store.OutboxMessage{{To: receipts, Key: "receipt-17", Body: []byte(`{"cents":4200}`)}},

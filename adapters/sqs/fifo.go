@@ -12,12 +12,13 @@ import (
 
 const fifoSuffix = ".fifo"
 
-// isFIFO checks the URL's suffix. Only a FIFO queue's name can contain a dot.
+// isFIFO reports whether queueURL refers to a FIFO queue. The suffix is enough to tell, because the name of a standard
+// queue cannot contain a dot.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_CreateQueue.html
 func isFIFO(queueURL string) bool { return strings.HasSuffix(queueURL, fifoSuffix) }
 
-// checkSameQueueType checks that both queues are FIFO or both are standard. SQS checks this for a redrive policy, but
-// other servers do not. The mistake would otherwise show only with the first dead letter.
+// checkSameQueueType checks that both queues are FIFO or both are standard. SQS enforces this for a redrive policy, but
+// SQS-compatible servers do not, so a mismatch would otherwise go unnoticed until the first message is dead-lettered.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-dead-letter-queues.html
 func checkSameQueueType(queueURL, deadLetterURL string) error {
 	switch {
@@ -32,8 +33,8 @@ func checkSameQueueType(queueURL, deadLetterURL string) error {
 		queueNameOf(queueURL), queueNameOf(deadLetterURL))
 }
 
-// fifoGroupOf returns a message's group on a FIFO queue.
-// On a standard queue a group id only spreads load among tenants, so its messages can run in parallel.
+// fifoGroupOf returns the message's group ID on a FIFO queue, and "" on a standard queue. Standard queues use group IDs
+// only for fairness among tenants, so messages in the same group can run in parallel.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-fair-queues.html
 func fifoGroupOf(queueURL string, m *types.Message) string {
 	if !isFIFO(queueURL) {
@@ -42,9 +43,9 @@ func fifoGroupOf(queueURL string, m *types.Message) string {
 	return m.Attributes[string(types.MessageSystemAttributeNameMessageGroupId)]
 }
 
-// setFIFOFields puts a dead letter into its message's group. On a FIFO queue it sets a fresh deduplication id, which
-// the SDK's retries keep. With a reused or content-based id, SQS would drop a second dead letter within five minutes,
-// and the source would still delete the original.
+// setFIFOFields assigns a dead letter to the original message's group. On a FIFO queue it also sets a random
+// deduplication ID, which stays the same across SDK retries. With a reused or content-based ID, SQS would drop a second
+// dead letter sent within five minutes, and the source would still delete the original.
 func setFIFOFields(in *sqs.SendMessageInput, group string) {
 	if group != "" {
 		in.MessageGroupId = &group

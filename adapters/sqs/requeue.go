@@ -10,12 +10,12 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// This file returns the messages that no worker will settle, such as those that the last poll of a stop has brought.
+// This file requeues messages that the worker will not settle, such as those that a poll returns during shutdown.
 
-// requeueDelay is one delay for all of ds, so that no message returns before an earlier one of its group. It is zero
-// unless a message is running out of receives under the queue's maxReceiveCount. SQS counts each redelivery as a
-// receive, so quick requeues could dead-letter a message that has never run. The retention of the oldest
-// message limits the delay.
+// requeueDelay returns a single delay for all of ds, so that no message becomes visible before an earlier one in its
+// group. The delay is zero unless a message is close to the queue's maxReceiveCount: SQS counts every redelivery as a
+// receive, so rapid requeues could dead-letter a message that has never run. The delay is capped by the remaining
+// retention time of the oldest message.
 func (s *Source) requeueDelay(ds []*delivery) (delay time.Duration) {
 	for _, d := range ds {
 		delay = max(delay, s.receiveBudget(d).StopOrPauseDelay())
@@ -33,8 +33,9 @@ func (s *Source) requeueDelay(ds []*delivery) (delay time.Duration) {
 	return delay
 }
 
-// requeue returns messages that no worker will settle, in order. If that fails, they return after their visibility
-// timeout. A message on its last delivery is dead-lettered instead, and lockVisibility then keeps it out of the nacks.
+// requeue nacks, in order, messages that the worker will not settle. If a nack fails, the message is redelivered after
+// its visibility timeout. A message on its last delivery is dead-lettered instead; it is then skipped by the nack loop
+// because lockVisibility fails.
 func (s *Source) requeue(ctx context.Context, ds []*delivery) {
 	ctx, cancel := context.WithTimeout(ctx, batchTimeout)
 	defer cancel()
@@ -78,14 +79,15 @@ func (s *Source) receiveBudget(d *delivery) retrypolicy.ReceiveBudget {
 	return retrypolicy.ReceiveBudget{Used: d.message.ReceiveCount, Limit: s.Describe().MaxReceives}
 }
 
-// deadLetterIfLast dead-letters a message that SQS will not deliver again, and would move without its key or a reason.
-// It does not use the batchers, because Close may have closed them.
+// deadLetterIfLast dead-letters the message if this is its last delivery, because SQS would move it to the
+// dead-letter queue without recording its key or a reason. The batchers are bypassed because Close may have closed
+// them.
 func (s *Source) deadLetterIfLast(ctx context.Context, d *delivery) error {
 	identityOf := s.identityOf.Load()
 	if identityOf == nil || !s.receiveBudget(d).IsLast() {
 		return nil
 	}
-	_ = s.rereadRedrivePolicy(ctx) // After an error, the last known limit applies.
+	_ = s.rereadRedrivePolicy(ctx) // On error, use the last known maxReceiveCount.
 	if !s.receiveBudget(d).IsLast() || d.hasVisibilityExpired() || d.lockVisibility(ctx) != nil {
 		return nil
 	}

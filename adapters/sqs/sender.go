@@ -19,15 +19,15 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// SenderConfig holds the settings of a [Sender]. Zero means the default.
+// SenderConfig holds the settings of a [Sender]. A field left at its zero value uses the default.
 type SenderConfig struct {
-	// Client is the SDK's client, of which the sender keeps a copy. Set it to choose credentials or a region in code.
+	// Client is the SQS client to send with. Set it to specify credentials or a region in code. The sender uses a copy.
 	//
-	// The default is a client from the SDK's usual environment.
+	// The default is a client created from the AWS SDK's default configuration.
 	Client *sqs.Client
 }
 
-// The sender sets these attributes beside the key, the tenant and the creation time.
+// The sender sets these attributes in addition to those for the key, the tenant and the creation time.
 const (
 	attributeOperationKey = "Operation-Key"
 	attributeReplayed     = "Idempotent-Replayed"
@@ -43,7 +43,7 @@ func reservedAttributeNames() []string {
 
 const maxAttributeNameLength = 256
 
-// invalidAttributeNameReason returns why SQS would reject an attribute name, or "".
+// invalidAttributeNameReason explains why SQS would reject an attribute name, or returns "" if the name is valid.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html
 func invalidAttributeNameReason(name string) string {
 	low := strings.ToLower(name)
@@ -65,8 +65,8 @@ func isAlphanumeric(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
 }
 
-// A Sender publishes the messages of [outbox.Send] to standard and FIFO queues. [dedupe.OutboxMessage].To is the
-// queue's URL.
+// A Sender publishes the messages passed to [outbox.Send]. It supports standard and FIFO queues. Set
+// [dedupe.OutboxMessage].To to the URL of the destination queue.
 //
 //	cfg.Dedupe.Sender = sqs.NewSender(sqs.SenderConfig{}) // cfg is a consumer.Config
 //
@@ -75,22 +75,22 @@ func isAlphanumeric(r rune) bool {
 //   - Idempotency-Key and Operation-Created-At, which are the same in every copy.
 //   - Operation-Name, if [dedupe.OutboxMessage].Operation is set.
 //   - Tenant, if the operation has one. The receiver reads it with [consumer.TenantAttribute].
-//   - Operation-Key, the key of the sending operation, so that a reply finds its request.
+//   - Operation-Key, the key of the sending operation, so that a reply can be matched to its request.
 //   - Idempotent-Replayed: true, if the message may have been sent before.
 //
-// That leaves room for five attributes of your own, or four beside Operation-Name. Empty ones are left out.
+// This leaves room for five attributes of your own, or four if Operation-Name is set. Empty attributes are omitted.
 //
-// On a FIFO queue, [dedupe.OutboxMessage].Group becomes the MessageGroupId, and an operation's messages of one group
-// are sent in order. Without a Group, each idempotency key gets its own.
+// On a FIFO queue, [dedupe.OutboxMessage].Group becomes the MessageGroupId, and an operation's messages are sent in
+// order within each group. If Group is empty, each idempotency key gets its own group.
 //
-// A Sender is safe for concurrent use and needs no closing.
+// A Sender is safe for concurrent use and does not need to be closed.
 type Sender struct {
 	log         *slog.Logger
 	connectOnce *awsclient.LazyConnector
 	client      *sqs.Client // nil until connected
 }
 
-// NewSender returns a sender. It makes no network call, and a consumer reports wrong settings at its start.
+// NewSender returns a new Sender. It makes no network calls; invalid settings are reported when the consumer starts.
 func NewSender(cfg SenderConfig) *Sender {
 	s := &Sender{log: inheritedlog.New()}
 	if cfg.Client == nil {
@@ -119,12 +119,12 @@ func (s *Sender) Describe() store.SenderCapabilities {
 	return store.SenderCapabilities{CheckAtStartup: s.CheckAtStartup, InheritLogger: inheritedlog.TargetSetter(s.log)}
 }
 
-// CheckAtStartup verifies the SDK's environment. A missing queue shows only with its first message.
+// CheckAtStartup verifies the AWS SDK configuration. A missing queue is not detected until a message is sent to it.
 func (s *Sender) CheckAtStartup(ctx context.Context) error { return s.connectOnce.EnsureConnected(ctx) }
 
-// Send publishes an operation's messages and returns when SQS has accepted them.
-// It sends nothing if [Sender.Validate] would fail. After any other error, some messages may be unsent.
-// An error that wraps [queue.ErrMisconfigured] says what to fix. A failing queue does not hold up other queues.
+// Send publishes an operation's messages and returns once SQS has accepted them. It sends nothing if [Sender.Validate]
+// would fail. After any other error, some messages may not have been sent. An error that wraps [queue.ErrMisconfigured]
+// explains what to fix. A failure on one queue does not prevent sending to the others.
 func (s *Sender) Send(ctx context.Context, d store.OutboxBatch) error {
 	if err := s.connectOnce.EnsureConnected(ctx); err != nil {
 		return safecall.MarkLoggable(err)
@@ -202,7 +202,7 @@ func (s *Sender) sendInOrder(ctx context.Context, queue string, entries []outbox
 	return errors.Join(failed...)
 }
 
-// splitIntoBatches cuts entries into calls that SQS takes: at most ten, and no more bytes than one message may have.
+// splitIntoBatches splits entries into batches that SQS accepts: at most ten entries and maxMessageBytes bytes each.
 func splitIntoBatches(entries []outboxBatchEntry) (all [][]outboxBatchEntry) {
 	start, size := 0, 0
 	for i, p := range entries {
@@ -235,7 +235,8 @@ func (s *Sender) sendBatch(ctx context.Context, queue string, entries []outboxBa
 	return errs
 }
 
-// sendOrSplit splits a batch that the server rejects as too long. Some servers have a lower limit than AWS.
+// sendOrSplit sends a batch, splitting it in half if the server rejects it as too large. Some SQS-compatible servers
+// have a lower size limit than AWS.
 func (s *Sender) sendOrSplit(ctx context.Context, in *sqs.SendMessageBatchInput) (batchResult, error) {
 	out, err := s.client.SendMessageBatch(ctx, in)
 	if n := len(in.Entries); errorCode(err) == "BatchRequestTooLong" && n > 1 {
@@ -260,7 +261,8 @@ func (s *Sender) sendOrSplit(ctx context.Context, in *sqs.SendMessageBatchInput)
 	return a, nil
 }
 
-// wrapError adds advice to an error. If SQS rejects a message's content, no retry can help.
+// wrapError adds context and advice to err. Errors that a retry cannot fix, such as SQS rejecting a message's content,
+// also wrap queue.ErrMisconfigured.
 func (s *Sender) wrapError(url string, err error) error {
 	if err == nil {
 		return nil
@@ -286,7 +288,7 @@ func sendErrorAdvice(err error) string {
 		return "the queue rejects the message, and would again: correct the handler that makes it; " +
 			"stored messages must be sent by hand"
 	}
-	if isKMSKeyError(err) { // Senders need one more permission.
+	if isKMSKeyError(err) { // Unlike receiving, sending also requires kms:GenerateDataKey.
 		return "the queue's encryption key cannot be used: allow kms:GenerateDataKey and kms:Decrypt"
 	}
 	return errorAdvice(err)

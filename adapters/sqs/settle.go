@@ -8,12 +8,13 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Settle implements [queue.Source]. It ends a delivery.
+// Settle implements [queue.Source]. It acks, nacks, dead-letters or abandons a message.
 //
-//   - An ack waits until SQS has confirmed the delete. With LingerUntil, it waits up to a second to fill a batch.
-//   - A nack's delay is rounded up to whole seconds. It ends at most twelve hours after the message was received.
-//   - A dead letter is copied first and deleted then. After a failure in between, the next delivery adds another copy.
-//   - Abandoning a message makes no call. It returns after its visibility timeout.
+//   - An ack blocks until SQS confirms the delete. If LingerUntil is set, it waits up to a second to fill a batch.
+//   - A nack's delay is rounded up to whole seconds and cannot extend beyond 12 hours after the message was received.
+//   - Dead-lettering copies the message and then deletes the original. If the delete does not happen, the next delivery
+//     produces a second copy.
+//   - Abandoning a message does not call SQS. The message is redelivered after its visibility timeout.
 func (s *Source) Settle(ctx context.Context, m *queue.Message, settlement queue.Settlement) (moved bool, err error) {
 	switch settlement.Disposition {
 	case queue.Acked:
@@ -40,8 +41,8 @@ func (s *Source) ack(ctx context.Context, m *queue.Message, lingerUntil <-chan s
 		return nil
 	case stateNacked:
 		return s.wrapError(what, errAlreadySettled)
-	// Try the delete even if SQS has rejected the receipt handle before. The work is done and recorded, so a delete can
-	// only save a redelivery.
+	// Try the delete even if SQS rejected the receipt handle earlier. The work is done and recorded, so deleting is
+	// harmless and may avoid a redelivery.
 	case stateHeld, stateLost:
 	}
 	return s.wrapError(what, s.deletes.submitAndWait(ctx, d.handle, lingerUntil, func(err error) {
@@ -65,7 +66,7 @@ func (s *Source) nack(ctx context.Context, m *queue.Message, delay time.Duration
 		d.unlockVisibility(stateHeld)
 		return s.wrapError(what, errExpired)
 	}
-	delay = min(delay, maxVisibility) + time.Second - 1 // wholeSeconds then rounds up.
+	delay = min(delay, maxVisibility) + time.Second - 1 // Round up, because wholeSeconds truncates.
 	delay = max(min(delay, d.maxVisibilityTimeout()), 0)
 	return s.wrapError(what, s.visibilityChanges.submitAndWait(ctx, visibilityChange{d.handle, wholeSeconds(delay)},
 		nil,
@@ -80,9 +81,9 @@ func (s *Source) nack(ctx context.Context, m *queue.Message, delay time.Duration
 
 func wholeSeconds(d time.Duration) int32 { return int32(d / time.Second) } //nolint:gosec // at most twelve hours
 
-// Extend implements [queue.Source]. SQS hides a message for at most twelve hours after its receipt.
-// After that, Extend warns once, makes no call and returns [queue.ErrCannotExtend].
-// The handler goes on, and its claim on the idempotency key keeps other deliveries from running.
+// Extend implements [queue.Source]. SQS hides a message for at most 12 hours after it is received. Past that limit,
+// Extend logs a single warning and returns [queue.ErrCannotExtend] without calling SQS. The handler keeps running, and
+// its claim on the idempotency key prevents other deliveries from running.
 func (s *Source) Extend(ctx context.Context, m *queue.Message) error {
 	const what = "extend the visibility in"
 	d, err := s.deliveryOf(what, m)
@@ -103,8 +104,8 @@ func (s *Source) Extend(ctx context.Context, m *queue.Message) error {
 		if isFIFO(s.url) {
 			return s.wrapError(what, errExpired)
 		}
-		// ErrCannotExtend lets the handler go on: its claim may still be valid, and a standard queue has no order. An
-		// interruption could make the outcome unknown.
+		// Return ErrCannotExtend so that the handler keeps running. Its claim may still be valid, a standard queue has
+		// no ordering to protect, and interrupting the handler could leave the outcome unknown.
 		return s.wrapError(what, fmt.Errorf("%w: %w", errExpired, queue.ErrCannotExtend))
 	}
 	n := wholeSeconds(min(s.cachedVisibility(), left))
@@ -148,5 +149,6 @@ func (d *delivery) maxVisibilityTimeout() time.Duration {
 	return d.visibilityRemaining() - visibilityMargin
 }
 
-// visibilityMargin allows for the wait for a batch, because SQS rejects a timeout that ends beyond its limit.
+// visibilityMargin accounts for the time that a visibility change waits to be batched. Without it, the timeout could
+// extend past the 12-hour limit, and SQS would reject the change.
 const visibilityMargin = 2 * time.Second

@@ -20,10 +20,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The commands change records only with an audit trail, which says who did what and why. This file opens that trail, a
-// table or (on emulators only) a local file, and has the decisions command, which prints the operators' entries.
+// Commands can change records only if there is an audit trail to log who did what and why. This file opens the trail,
+// which is a table or (on emulators only) a local file. It also implements the decisions command, which prints the
+// audit entries made by operators.
 
-// addActorFlags adds the flags of a command that writes audit entries. Without reasonHelp there is no --reason.
+// addActorFlags adds the flags for a command that writes audit entries. If reasonHelp is empty, --reason is omitted.
 func (a *app) addActorFlags(cmd *cobra.Command, by *triage.Actor, reasonHelp string) {
 	f := cmd.Flags()
 	if reasonHelp != "" {
@@ -41,7 +42,7 @@ func (a *app) noAuditTableError() error {
 		a.commandLine("table", "create", "--audit-table", "NAME"))
 }
 
-// enableAuditedWrites lets the client make changes.
+// enableAuditedWrites opens the audit trail and attaches it to the client, which is read-only until then.
 func (a *app) enableAuditedWrites(ctx context.Context) (err error) {
 	trail := callerIdentityAuditSink{Sink: a.audit}
 	switch {
@@ -84,7 +85,7 @@ func (a *app) openAuditFile() (audit.Sink, error) {
 	return file, err
 }
 
-// auditTableWideChange stores the one audit entry of a command that changes the whole table.
+// auditTableWideChange writes a single audit entry for a command that affects the whole table.
 func (a *app) auditTableWideChange(ctx context.Context, by triage.Actor, command string) error {
 	if err := a.enableAuditedWrites(ctx); err != nil {
 		return err
@@ -93,8 +94,8 @@ func (a *app) auditTableWideChange(ctx context.Context, by triage.Actor, command
 		store.Record{Key: dedupe.Key{Operation: "table " + a.table}})
 }
 
-// A callerIdentityAuditSink adds the caller's identity to each entry, because --by accepts any name. That exposes
-// mistakes, but proves nothing: an operator controls this process, and can point it at a fake STS.
+// A callerIdentityAuditSink adds the caller's identity to each entry, because --by accepts any name. This helps catch
+// mistakes but is not proof of identity: the operator controls this process and could point it at a fake STS endpoint.
 type callerIdentityAuditSink struct {
 	audit.Sink
 
@@ -161,12 +162,14 @@ An audit trail in a file has one line of JSON for each entry. Follow it with "ta
 	return cmd
 }
 
-// isAuditEntryInScope includes the markers of dropped entries, which may belong to any operation.
+// isAuditEntryInScope reports whether e belongs to scope s. Markers for dropped entries are always in scope, because
+// the missing entries could belong to any operation.
 func isAuditEntryInScope(s triage.Scope, e audit.Entry) bool {
 	return e.Event == audit.EventDropped || s.Contains(dedupe.Key{Tenant: e.Tenant, Operation: e.Operation})
 }
 
-// formatAuditEntry marks a worker's entry before any of its text, because a worker can write anything into its fields.
+// formatAuditEntry formats e as one line. The "worker:" label comes before all free-form fields, because a worker can
+// write anything into them and could otherwise make its entry look like an operator's.
 func formatAuditEntry(e audit.Entry) string {
 	words := []string{e.Time.UTC().Format(time.DateTime)}
 	switch {
