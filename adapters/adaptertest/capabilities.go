@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// capabilityCases check the optional features that a source reports in Describe, and that an abandoned message (one
-// that is neither acked nor nacked) comes back. Window is how long the source recommends remembering idempotency keys.
+// capabilityCases checks the optional capabilities that a source reports in Describe, such as Window, its recommended
+// retention for idempotency keys. It also checks that an abandoned message (neither acked nor nacked) is redelivered.
 func capabilityCases() []contractCase {
 	return []contractCase{
 		{

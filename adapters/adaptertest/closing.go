@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// closeCases check that closing a source loses no message. A message is held from Receive until its ack or nack.
+// closeCases checks that no messages are lost when a source is closed. A message counts as held from the time it is
+// received until it is acked or nacked.
 func closeCases() []contractCase {
 	return []contractCase{
 		{
@@ -65,7 +66,7 @@ func testReceiveAfterClose(t *caseRunner) {
 	w.close()
 	t.send("body")
 	msgs, err := w.receive(t.ctx, 1, callTimeout)
-	if err == nil || errors.Is(err, context.DeadlineExceeded) { // a closed source must not wait
+	if err == nil || errors.Is(err, context.DeadlineExceeded) { // Receive must not block on a closed source.
 		t.Errorf("got %v, %v from a closed source, want an error that says so", messageIDs(msgs), err)
 	}
 	other := t.newWorker()
@@ -147,7 +148,7 @@ func testCloseHonorsContext(t *caseRunner) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	cancel()
 	w.stopped = true
-	// An error is allowed.
+	// Close may return an error here, as long as it returns promptly.
 	_ = callWithTimeout(t, "close with a canceled context", callTimeout, func() error { return w.Close(ctx) })
 	other := t.newWorker()
 	if m := other.receiveOne(); m.ID != msgs[1].ID {
@@ -173,9 +174,9 @@ func testCloseAfterCancel(t *caseRunner) {
 	t.wantRedeliveredSoon(sent, time.Now())
 }
 
-// wantRedeliveredSoon fails if another worker does not get all of them soon.
-// It checks the delay only on fake time. On real time the visibility timeout is too short to tell a requeue from an
-// expiry.
+// wantRedeliveredSoon checks that another worker promptly receives all the messages in sent. The delay is checked only
+// with a fake clock, because real-time runs use a visibility timeout too short to distinguish a requeued message from
+// one that timed out.
 func (r *caseRunner) wantRedeliveredSoon(sent []string, since time.Time) {
 	other := r.newWorker()
 	var got []string
@@ -195,7 +196,7 @@ func (r *caseRunner) wantRedeliveredSoon(sent []string, since time.Time) {
 	}
 }
 
-// testNoGoroutineLeak calls every method that may start a goroutine.
+// testNoGoroutineLeak calls every method that may start a goroutine and checks that no goroutines outlive Close.
 func testNoGoroutineLeak(t *caseRunner) {
 	label := newGoroutineLabel()
 	label.run(t.ctx, func() {
@@ -208,8 +209,8 @@ func testNoGoroutineLeak(t *caseRunner) {
 				t.Errorf("extend: %v", err)
 			}
 		}
-		w.ack(w.receiveOne())                    // the nacked one
-		_, _ = w.receive(t.ctx, 10, time.Second) // times out, or returns a redelivery
+		w.ack(w.receiveOne())                    // the message nacked above
+		_, _ = w.receive(t.ctx, 10, time.Second) // either times out or returns a redelivered message
 		w.close()
 	})
 	var left []string

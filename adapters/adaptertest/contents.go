@@ -122,7 +122,7 @@ func (r *caseRunner) wantAttributesRoundTrip(attrs []queue.Attribute) {
 	w.close()
 }
 
-// wantSameAttributes ignores order, because not every broker keeps it.
+// wantSameAttributes compares two lists of attributes, ignoring their order because not every broker preserves it.
 func (r *caseRunner) wantSameAttributes(got, want []queue.Attribute) {
 	if len(got) != len(want) {
 		r.Errorf("got %d attributes, want %d", len(got), len(want))
@@ -196,7 +196,8 @@ func testLongAttributeValues(t *caseRunner) {
 	w.ack(m)
 }
 
-// nonRepeatingText returns n bytes of non-repeating text, which reveals missing or swapped parts.
+// nonRepeatingText returns n bytes of text with no repeating pattern, so that a comparison detects missing or reordered
+// chunks.
 func nonRepeatingText(n int) []byte {
 	out := make([]byte, 0, n+20)
 	for i := 0; len(out) < n; i++ {
@@ -272,7 +273,7 @@ func testReceiveCount(t *caseRunner) {
 	}
 }
 
-// clockTolerance is the tolerance for the broker's clock.
+// clockTolerance returns how far the broker's timestamps may deviate from the local clock.
 func (r *caseRunner) clockTolerance() time.Duration {
 	if r.harness.FakeTime {
 		return r.harness.Resolution

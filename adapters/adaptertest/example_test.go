@@ -10,8 +10,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// newQueue is what an adapter's author writes: an empty queue, how to open a source on it, and how to send to it
-// without the source.
+// newQueue is the function that an adapter's author provides. It creates an empty queue and returns functions that open
+// a source on the queue and send messages directly to it.
 func newQueue(context.Context) (*adaptertest.Queue, error) {
 	q := memqueue.New(memqueue.Config{VisibilityTimeout: 30 * time.Second})
 	return &adaptertest.Queue{
@@ -33,12 +33,12 @@ func newQueue(context.Context) (*adaptertest.Queue, error) {
 }
 
 func ExampleRun() {
-	// In a test of the adapter; here it only shows how.
+	// In your adapter, this would be a test function. The example does not run it.
 	_ = func(t *testing.T) {
 		adaptertest.Run(t, adaptertest.Harness{
 			New:               newQueue,
 			VisibilityTimeout: 30 * time.Second,
-			Resolution:        time.Millisecond, // the broker counts delays in these
+			Resolution:        time.Millisecond, // granularity of the broker's delays
 			FakeTime:          true,
 			OrderedGroups:     true,
 			BinaryBodies:      true,

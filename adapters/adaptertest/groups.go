@@ -7,8 +7,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// groupCases check the order within a message group, such as an SQS FIFO group or a Kafka record key. A group's head is
-// its oldest unacked message.
+// groupCases checks ordering within a message group, such as an SQS FIFO group or the Kafka records that share a key.
+// The head of a group is its oldest unacked message.
 func groupCases() []contractCase {
 	return []contractCase{
 		{"group order", "messages of a group come in the order of sending, and name their group", testGroupOrder},
@@ -28,7 +28,8 @@ func (r *caseRunner) skipUnlessGroups() {
 	r.skipUnless(r.harness.OrderedGroups, "the queue has no groups")
 }
 
-// wantMessageGroup checks the messages' group. A redelivery that lost its group would run out of order.
+// wantMessageGroup checks that msgs belong to group. A message redelivered without its group could be processed out of
+// order.
 func (r *caseRunner) wantMessageGroup(group string, msgs ...*queue.Message) {
 	if r.queue.GroupOf != nil {
 		group = r.queue.GroupOf(group)
@@ -49,7 +50,7 @@ func testGroupOrder(t *caseRunner) {
 	}
 }
 
-// ackGroupInOrder receives n messages of a group, singly and in batches, and acks them in order.
+// ackGroupInOrder receives n messages from group in batches of varying size, acks them in order, and returns their IDs.
 func (s *sourceUnderTest) ackGroupInOrder(group string, n int) (got []string) {
 	limits := []int{10, 1, 4}
 	for len(got) < n {
@@ -89,7 +90,7 @@ func testGroupNacked(t *caseRunner) {
 	t.skipUnlessGroups()
 	w, other := t.newWorkerPair()
 	sent := t.sendToGroup("g", 6)
-	// Receive only once: a source may hold the rest of a group back until its head is done.
+	// Call Receive only once, because a source may withhold the rest of a group until the head is settled.
 	msgs, err := w.receive(t.ctx, len(sent), brokerDelayTolerance)
 	if got := messageIDs(msgs); err != nil || !slices.Equal(got, sent[:len(got)]) {
 		t.Fatalf("got %v and %v, want the first of %v", got, err, sent)
@@ -128,7 +129,7 @@ func testAckUnblocksGroup(t *caseRunner) {
 	default:
 	}
 	stop()
-	w.extendIfSupported(head) // The ack gets a whole visibility timeout.
+	w.extendIfSupported(head) // Give the ack a full visibility timeout to complete.
 	before := time.Now()
 	w.ack(head)
 	msgs := <-next
@@ -143,7 +144,7 @@ func testGroupCrash(t *caseRunner) {
 	t.skipUnlessGroups()
 	w := t.newWorker()
 	sent := t.sendToGroup("g", 8)
-	msgs, err := w.receive(t.ctx, 6, brokerDelayTolerance) // once, as above
+	msgs, err := w.receive(t.ctx, 6, brokerDelayTolerance) // only one Receive, as in testGroupNacked
 	if got := messageIDs(msgs); err != nil || !slices.Equal(got, sent[:len(got)]) {
 		t.Fatalf("got %v and %v, want the first of %v", got, err, sent)
 	}
@@ -151,7 +152,7 @@ func testGroupCrash(t *caseRunner) {
 	w.crash()
 	want, other := sent[1:], t.newWorker()
 	got := other.ackGroupInOrder("g", 1)
-	if t.harness.OffsetBased && got[0] == sent[0] { // its ack was not committed yet
+	if t.harness.OffsetBased && got[0] == sent[0] { // The crash happened before the ack was committed.
 		got = other.ackGroupInOrder("g", 1)
 	}
 	if got = append(got, other.ackGroupInOrder("g", len(want)-1)...); !slices.Equal(got, want) {

@@ -12,9 +12,9 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// These conformance tests check that a queue.Source loses no message when its calls are canceled, as in a shutdown, or
-// when its process dies. An offset-based source, such as Kafka, commits acks later, so it may redeliver acked messages
-// after a crash.
+// These conformance tests check that a queue.Source does not lose messages when its calls are canceled, for example
+// during shutdown, or when its process dies. An offset-based source such as Kafka commits acks asynchronously, so it
+// may redeliver acked messages after a crash.
 
 func cancellationCases() []contractCase {
 	return []contractCase{
@@ -32,7 +32,7 @@ func cancellationCases() []contractCase {
 
 func testCanceledCalls(t *caseRunner) {
 	w := t.newWorker()
-	msgs := w.sendAndReceive(5) // one for each call
+	msgs := w.sendAndReceive(5) // one message for each canceled call
 	_ = w.callWithCanceledContext("ack", msgs[0], w.Ack)
 	_ = w.callWithCanceledContext("nack", msgs[1], func(ctx context.Context, m *queue.Message) error {
 		return w.Nack(ctx, m, 0)
@@ -52,7 +52,7 @@ func testCanceledCalls(t *caseRunner) {
 	for _, m := range msgs {
 		want[m.ID] = true
 	}
-	delete(want, msgs[0].ID) // the call may or may not have taken effect
+	delete(want, msgs[0].ID) // the canceled ack may or may not have taken effect
 	if t.queue.DeadLetters != nil && t.isDeadLettered(msgs[4]) {
 		delete(want, msgs[4].ID)
 	} else if copied == nil {
@@ -80,7 +80,7 @@ func (r *caseRunner) wantRedelivered(want map[string]bool) {
 func (s *sourceUnderTest) callWithCanceledContext(
 	what string, m *queue.Message, call func(context.Context, *queue.Message) error,
 ) error {
-	s.extendIfSupported(m) // the calls before may have used the visibility up
+	s.extendIfSupported(m) // The earlier calls may have used up most of the visibility timeout.
 	ctx, cancel := context.WithCancel(s.t.ctx)
 	cancel()
 	err := callWithTimeout(s.t, what+" with a canceled context", callTimeout, func() error { return call(ctx, m) })
@@ -106,7 +106,7 @@ func testCanceledMetadataCalls(t *caseRunner) {
 	t.skipUnless(checks || knows, "the source has neither Check nor MaxRedeliveryAge")
 	ctx, cancel := context.WithCancel(t.ctx)
 	cancel()
-	ask := func(what string, call func() error) { // the result may be cached
+	ask := func(what string, call func() error) { // The call may succeed, because its result may be cached.
 		_ = callWithTimeout(t, what+" with a canceled context", callTimeout, call)
 	}
 	if checks {
@@ -136,7 +136,7 @@ func crashCases() []contractCase {
 	}
 }
 
-// crash ends a worker without Close.
+// crash simulates a process crash by stopping the worker without calling Close.
 func (s *sourceUnderTest) crash() {
 	s.stopped = true
 	if s.t.queue.Crash == nil {
@@ -210,12 +210,12 @@ func testCrashInReceive(t *caseRunner) {
 	over := make(chan struct{})
 	go func() {
 		defer close(over)
-		// the process dies before it sees the result
+		// Discard the result, because the simulated process dies before it can see it.
 		_, _ = w.receive(t.ctx, 10, t.harness.VisibilityTimeout+brokerDelayTolerance)
 	}()
 	sleep(time.Second)
 	sent := t.send("first")
-	sleep(time.Second / 10) // give this message time to be in flight
+	sleep(time.Second / 10) // give the broker time to start delivering the first message
 	sent = append(sent, t.send("second")...)
 	w.crash()
 	back := map[string]bool{}

@@ -89,7 +89,7 @@ func testReceiveHonorsContext(t *caseRunner) {
 		t.Fatalf("receive has not returned %v after its context ended", callTimeout)
 	}
 	t.send("body")
-	sleep(time.Second / 10) // let a leftover poll take the message
+	sleep(time.Second / 10) // If a poll is still running, give it time to pick up the message.
 	before := time.Now()
 	other.ack(other.receiveOne())
 	t.wantMinElapsed(before, 0)
@@ -131,7 +131,7 @@ func testHeldNotRedelivered(t *caseRunner) {
 			for ctx.Err() == nil {
 				msgs, err := w.receive(ctx, 3, t.harness.VisibilityTimeout+brokerDelayTolerance)
 				if err != nil {
-					return // any error but the context's shows below as a missing message
+					return // An unexpected error shows up below as a missing message.
 				}
 				for _, m := range msgs {
 					w.ack(m)

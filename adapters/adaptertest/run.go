@@ -16,11 +16,11 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// maxParallelCases limits parallel checks, so that a broker on a small machine still responds within a
-// visibility timeout.
+// maxParallelCases limits how many test cases run at once, so that a broker on a small machine can still respond within
+// the visibility timeout.
 const maxParallelCases = 8
 
-// Run checks each test case in its own subtest. The subtests run concurrently.
+// Run runs the conformance suite against harness. The test cases run concurrently, each in its own subtest.
 func Run(t *testing.T, harness Harness) {
 	t.Helper()
 	if err := harness.validate(); err != nil {
@@ -30,7 +30,7 @@ func Run(t *testing.T, harness Harness) {
 	free := make(chan struct{}, maxParallelCases)
 	for _, p := range allCases() {
 		free <- struct{}{}
-		wg.Go(func() { // t.Parallel would limit the overlap to the number of processors
+		wg.Go(func() { // t.Parallel would cap concurrency at the number of CPUs.
 			defer func() { <-free }()
 			t.Run(p.Name, func(t *testing.T) {
 				t.Helper()
@@ -41,8 +41,8 @@ func Run(t *testing.T, harness Harness) {
 	wg.Wait()
 }
 
-// runCase fails inside the synctest bubble, because a hanging call would panic before the bubble returns.
-// It skips outside the bubble, because a skip inside counts as a pass.
+// runCase runs one test case. Failures are reported inside the synctest bubble, because a hung call would make synctest
+// panic before it returns. Skips are reported outside the bubble, because a skip inside it counts as a pass.
 func runCase(t *testing.T, p contractCase, harness *Harness) {
 	t.Helper()
 	var o caseResult
@@ -82,20 +82,20 @@ func (c contractCase) compareWithKnownFailures(o caseResult, harness *Harness) e
 	return nil
 }
 
-// A contractCase is one guarantee of [queue.Source].
+// A contractCase tests one guarantee of the [queue.Source] contract.
 type contractCase struct {
-	Name        string // short and stable; the key in [Harness.KnownFailures]
-	Description string // the guarantee in words
+	Name        string // short, stable identifier, used as the key in [Harness.KnownFailures]
+	Description string // the guarantee under test, printed on failure
 
 	check func(t *caseRunner)
 }
 
-// allCases lists all test cases in the order of checking.
-// The source's capabilities and the [Harness] decide which ones apply.
+// allCases returns all test cases in the order in which they are started. Which ones apply depends on the source's
+// capabilities and the [Harness].
 func allCases() []contractCase {
 	var all []contractCase
 	for _, part := range [][]contractCase{
-		capabilityCases(), // first, because they take longest on real time
+		capabilityCases(), // These start first because they are the slowest with a real clock.
 		contentCases(), sizeCases(), messageMetadataCases(), receiveCases(), visibilityCases(), settleCases(),
 		cancellationCases(), notHeldCases(), crashCases(), closeCases(), shutdownCases(),
 		groupCases(), deadLetterCases(),
@@ -110,18 +110,20 @@ func (c contractCase) failure(problems ...string) error {
 	return fmt.Errorf("%s: sources promise: %s\n\t%s", c.Name, c.Description, strings.Join(problems, "\n\t"))
 }
 
-// A Harness makes queues for the checks, and says what its source and its broker can do.
+// A Harness creates queues for the suite and describes the capabilities of the source and broker under test.
 type Harness struct {
-	// New creates an empty queue for one test case. ctx ends when that test case has been checked.
+	// New creates an empty queue for one test case. ctx is canceled when the test case finishes.
 	New func(ctx context.Context) (*Queue, error)
 
-	// VisibilityTimeout is how long a received message stays hidden: at least one second, or three on real time. It is
-	// required even if the broker has no such timeout, and then says how soon a dead worker's messages return.
+	// VisibilityTimeout is how long a received message stays hidden. Use at least one second, or three seconds without
+	// FakeTime. It is required even if the broker has no visibility timeout; in that case, set it to the time that the
+	// broker takes to redeliver a crashed worker's messages.
 	VisibilityTimeout time.Duration
-	// Resolution is the unit in which the broker counts delays, so a message may come this much late. It is required.
+	// Resolution is the granularity of the broker's delays. A message may arrive late by up to this much. It is
+	// required.
 	Resolution time.Duration
-	// FakeTime makes [Run] check each test case in a testing/synctest bubble, where messages must arrive on time.
-	// Set it if the broker runs in the test's process: the checks are then stricter, and need no real waiting.
+	// FakeTime makes [Run] run each test case in a testing/synctest bubble and require messages to arrive on time. Set
+	// it if the broker runs in the test process, to get stricter checks without any real waiting.
 	FakeTime bool
 
 	// OrderedGroups means that the queue keeps each group's messages in order.
@@ -132,45 +134,47 @@ type Harness struct {
 	EmptyAttributeValues bool
 	// UntypedAttributes means that the broker does not distinguish text attributes from binary ones.
 	UntypedAttributes bool
-	// MaxAttributes is the most attributes that a message can have. Default 10.
+	// MaxAttributes is the maximum number of attributes per message. Default 10.
 	MaxAttributes int
 	// MaxBodyBytes is the largest body that the broker accepts. Default 200 KiB.
 	MaxBodyBytes int
-	// MaxAttributeBytes is the longest attribute value that fits twice into one message. Default 1 KiB.
+	// MaxAttributeBytes is the size of the longest attribute value to test. Two such values must fit in one message.
+	// Default 1 KiB.
 	MaxAttributeBytes int
-	// OffsetBased means that the broker stores an offset instead of acks. A crash may then bring acked messages back.
+	// OffsetBased means that the broker stores an offset rather than individual acks, so acked messages may be
+	// redelivered after a crash.
 	OffsetBased bool
-	// MaxPollTime is the longest time that the broker takes to respond to a poll of an empty queue.
-	// Zero means 30 seconds on fake time. On real time, zero skips the check of an idle queue's LastPoll.
-	// Close may take this much longer than other calls, to wait for a poll.
+	// MaxPollTime is the longest that the broker takes to respond when an empty queue is polled. Close is allowed this
+	// much extra time to wait for a poll in flight. With FakeTime, zero means 30 seconds. Without FakeTime, zero skips
+	// the check that LastPoll advances on an idle queue.
 	MaxPollTime time.Duration
 	// MaxRedeliveryAge is the expected result of [queue.Capabilities].MaxRedeliveryAge.
 	// Zero accepts any positive result.
 	MaxRedeliveryAge time.Duration
 
-	// KnownFailures names the test cases that this source or its broker is known to fail.
-	// The suite still checks them and fails if they pass, so the list cannot go stale.
+	// KnownFailures lists, by name, the test cases that this source or its broker is known to fail. The suite still
+	// runs them and reports an unexpected pass as a failure, so the list cannot go stale.
 	KnownFailures map[string]KnownFailure
 }
 
-// KnownFailure says why a case fails.
+// KnownFailure describes why a test case is expected to fail.
 type KnownFailure struct {
-	Reason string // required; printed
+	Reason string // required; shown in the test output
 	// Flaky means that the case fails only sometimes, so a pass is accepted too.
 	Flaky bool
 }
 
-// A Queue gives the suite access to an empty queue from outside the source. Open and Send are required.
+// A Queue gives the suite direct access to an empty queue, bypassing the source under test. Open and Send are required.
 type Queue struct {
-	// Open returns a new source on the queue, as another worker would get. The suite closes it.
+	// Open returns a new source for the queue. Each source represents a separate worker, and the suite closes it.
 	Open func(ctx context.Context) (queue.Source, error)
 	// Send publishes m's Group, Body and Attributes as a producer would, and returns the message's id.
 	Send func(ctx context.Context, m queue.Message) (id string, err error)
 	// GroupOf maps the group given to Send to the group that the source reports. If nil, they are the same.
 	GroupOf func(sent string) string
-	// Crash cuts a source off from the broker, as if its process had died.
-	// If Crash is nil, the suite just stops using the source, and skips crashes in the middle of a call.
-	// A broker without a visibility timeout needs it, because nothing else brings the messages back.
+	// Crash disconnects a source from the broker, as if its process had died. If Crash is nil, the suite simply stops
+	// using the source and skips the cases that crash it in the middle of a call. Brokers without a visibility timeout
+	// must provide Crash, because nothing else would trigger redelivery.
 	Crash func(ctx context.Context, s queue.Source) error
 	// Revoke makes the broker take a held message back early, as a rebalance does. It may be nil.
 	Revoke func(ctx context.Context, m *queue.Message) error

@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// settleCases check Settle, the one method with which a source acks, nacks, dead-letters or abandons a message.
+// settleCases checks Settle, the method that acks, nacks, dead-letters or abandons a message.
 func settleCases() []contractCase {
 	return []contractCase{
 		{"acked is gone", "an acked message does not come back", testAckedIsGone},
@@ -133,7 +133,7 @@ func testSettleDuringReceive(t *caseRunner) {
 	w := t.newWorker()
 	msgs := w.sendAndReceive(3)
 	for _, m := range msgs {
-		w.extendIfSupported(m) // sending and receiving them may have used the visibility up
+		w.extendIfSupported(m) // The setup may have used up most of the visibility timeout.
 	}
 	next := w.receiveOneAsync()
 	sleep(time.Second / 2) // let the Receive start waiting
@@ -146,7 +146,7 @@ func testSettleDuringReceive(t *caseRunner) {
 	if w.canExtend() {
 		beside("extend", func() error { return w.Extend(t.ctx, msgs[2]) })
 	}
-	beside("nack", func() error { return w.Nack(t.ctx, msgs[1], 0) }) // last: it ends the wait
+	beside("nack", func() error { return w.Nack(t.ctx, msgs[1], 0) }) // Nack last, because it unblocks Receive.
 	again := <-next
 	if got := messageIDs(again); len(got) != 1 || got[0] != msgs[1].ID {
 		t.Errorf("got %v from Receive, want %s, which was nacked", got, msgs[1].ID)
@@ -189,7 +189,7 @@ func testInvalidDisposition(t *caseRunner) {
 	other.ack(other.receiveOne())
 }
 
-// notHeldCases check late calls for a delivery that the worker no longer holds, because it was acked or nacked, or
+// notHeldCases checks late calls for a delivery that the worker no longer holds, because it was acked or nacked, or
 // because the broker took the message back.
 func notHeldCases() []contractCase {
 	return []contractCase{
@@ -218,7 +218,7 @@ func (r *caseRunner) wantNotHeld(what string, err error) {
 	}
 }
 
-// wantNilOrNotHeld allows success too, because a broker may silently ignore a late call.
+// wantNilOrNotHeld is like wantNotHeld but also accepts nil, because a broker may silently ignore a late call.
 func (r *caseRunner) wantNilOrNotHeld(what string, err error) {
 	if err != nil {
 		r.wantNotHeld(what, err)
@@ -230,11 +230,11 @@ func testStaleDeliveryNotHeld(t *caseRunner) {
 	w.skipUnlessCanExtend()
 	t.send("body")
 	old := w.receiveOne()
-	current := other.receiveOne() // after the visibility
+	current := other.receiveOne() // blocks until the visibility timeout expires
 	taken := time.Now()
 	t.wantNotHeld("extend", w.extend(old))
 	t.wantNotHeld("nack", w.Nack(t.ctx, old, 0))
-	// A broker may honor or silently ignore a delete from an old delivery.
+	// A broker may either honor or silently ignore an ack for a stale delivery.
 	t.wantNilOrNotHeld("ack", w.Ack(t.ctx, old))
 	if left := t.harness.VisibilityTimeout - time.Since(taken) - t.harness.Resolution; left > 0 {
 		w.wantNoMessageFor(left / 2)
@@ -267,7 +267,7 @@ func testNackedIsNotHeld(t *caseRunner) {
 	t.wantNilOrNotHeld("nack", w.Nack(t.ctx, m, 0))
 	t.wantNilOrNotHeld("ack", w.Ack(t.ctx, m))
 	again := w.receiveOne()
-	t.wantMinElapsed(before, 2*time.Second) // the late calls changed nothing
+	t.wantMinElapsed(before, 2*time.Second) // The late calls must not have changed the delay.
 	w.ack(again)
 }
 
@@ -337,7 +337,7 @@ func testDeadLetter(t *caseRunner) {
 	if len(dead) != 1 {
 		t.Fatalf("got %d dead letters, want the one message", len(dead))
 	}
-	dead[0].Settlement.Disposition = 0 // A copy need not say it.
+	dead[0].Settlement.Disposition = 0 // A dead letter is not required to record its disposition.
 	if got := dead[0]; string(got.Message.Body) != "ключ 鍵" || !reflect.DeepEqual(got.Settlement, settlement) {
 		t.Errorf("got dead letter %q, %+v, want what was sent with %+v", got.Message.Body, got.Settlement, settlement)
 	}

@@ -15,12 +15,12 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A caseRunner runs one conformance test of a queue.Source on one queue.
-// It records problems like a [testing.T] but fails no test, because [Harness.KnownFailures] may excuse them.
+// A caseRunner runs one conformance test against one queue. It collects failures like a [testing.T], but does not fail
+// the test itself, because the case may be listed in [Harness.KnownFailures].
 type caseRunner struct {
 	harness *Harness
 	queue   *Queue
-	ctx     context.Context //nolint:containedctx // lives as long as the test case is checked, like a test's own
+	ctx     context.Context //nolint:containedctx // scoped to the test case, like testing.T.Context
 
 	mu      sync.Mutex
 	workers []*sourceUnderTest
@@ -29,10 +29,10 @@ type caseRunner struct {
 
 type caseResult struct {
 	problems   []string
-	skipReason string // the reason for skipping
+	skipReason string
 }
 
-// run checks a test case on a queue of its own.
+// run runs the test case against a fresh queue.
 func (c contractCase) run(ctx context.Context, harness *Harness) caseResult {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -55,9 +55,8 @@ func (c contractCase) run(ctx context.Context, harness *Harness) caseResult {
 	return caseResult{slices.Clone(t.problems), t.skipReason}
 }
 
-// hungCallGracePeriod gives hanging calls time to end.
-// A call that outlives its synctest bubble, where this wait takes no real time, causes a panic, which hides the
-// findings.
+// hungCallGracePeriod is how long a failed test case waits, on the fake clock, for hung calls to return. A call that
+// outlived the synctest bubble would cause a panic and hide the recorded failures.
 const hungCallGracePeriod = 24 * time.Hour
 
 func (r *caseRunner) hasProblems() bool {
@@ -66,7 +65,7 @@ func (r *caseRunner) hasProblems() bool {
 	return len(r.problems) > 0
 }
 
-// inGoroutine runs f in its own goroutine, which Fatalf and Skipf can end.
+// inGoroutine runs f and waits for it. It uses a separate goroutine so that Fatalf and Skipf can call runtime.Goexit.
 func (r *caseRunner) inGoroutine(f func()) {
 	done := make(chan struct{})
 	go func() {
@@ -83,20 +82,20 @@ func (r *caseRunner) recoverPanic() {
 	}
 }
 
-// Errorf records a finding.
+// Errorf records a failure.
 func (r *caseRunner) Errorf(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.problems = append(r.problems, fmt.Sprintf(format, args...))
 }
 
-// Fatalf records a finding and ends the calling goroutine.
+// Fatalf records a failure and exits the calling goroutine.
 func (r *caseRunner) Fatalf(format string, args ...any) {
 	r.Errorf(format, args...)
 	runtime.Goexit()
 }
 
-// Skipf ends the check because the test case does not apply to this source.
+// Skipf marks the test case as not applicable to this source and exits the calling goroutine.
 func (r *caseRunner) Skipf(format string, args ...any) {
 	r.mu.Lock()
 	r.skipReason = fmt.Sprintf(format, args...)
@@ -104,20 +103,20 @@ func (r *caseRunner) Skipf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// skipUnless skips the check unless ok is true.
 func (r *caseRunner) skipUnless(ok bool, what string) {
 	if !ok {
 		r.Skipf("%s", what)
 	}
 }
 
-// callTimeout limits a call that has nothing to wait for, or whose context has ended.
+// callTimeout is the time limit for calls that should return promptly, either because they have nothing to wait for or
+// because their context is done.
 const callTimeout = 5 * time.Second
 
-// brokerDelayTolerance is how late a broker may be on real time.
+// brokerDelayTolerance is the extra time allowed for a slow broker when the suite runs with a real clock.
 const brokerDelayTolerance = 20 * time.Second
 
-// callWithTimeout fails the check if a call does not return within d. A hanging source must not hang the suite.
+// callWithTimeout fails the test case if call does not return within d, so that a hung source cannot hang the suite.
 func callWithTimeout[R any](t *caseRunner, what string, d time.Duration, call func() R) R {
 	done := make(chan R, 1)
 	go func() {
@@ -135,10 +134,11 @@ func callWithTimeout[R any](t *caseRunner, what string, d time.Duration, call fu
 	panic("unreachable")
 }
 
-// sleep waits for d. The broker's timeouts offer no event to wait for.
+// sleep waits for d. The suite has to sleep because a broker gives no signal when one of its timeouts expires.
 func sleep(d time.Duration) { <-time.After(d) }
 
-// wantMinElapsed fails if less than want has passed. On fake time it also fails if the event came late.
+// wantMinElapsed checks that at least want has elapsed. With a fake clock, it also checks that want was not exceeded by
+// more than the broker's resolution.
 func (r *caseRunner) wantMinElapsed(since time.Time, want time.Duration) {
 	// Measure from the start of the call, because the broker starts counting before the call returns.
 	if got := time.Since(since); got < want {
@@ -148,7 +148,7 @@ func (r *caseRunner) wantMinElapsed(since time.Time, want time.Duration) {
 	}
 }
 
-// send sends messages with these bodies.
+// send sends one message per body and returns the message IDs.
 func (r *caseRunner) send(bodies ...string) (ids []string) {
 	for _, b := range bodies {
 		ids = append(ids, r.sendMessage(queue.Message{Body: []byte(b)}))
@@ -156,7 +156,7 @@ func (r *caseRunner) send(bodies ...string) (ids []string) {
 	return ids
 }
 
-// sendToGroup sends n messages of a group.
+// sendToGroup sends n messages to group and returns their IDs.
 func (r *caseRunner) sendToGroup(group string, n int) (ids []string) {
 	for i := range n {
 		ids = append(ids, r.sendMessage(queue.Message{Group: group, Body: fmt.Append(nil, group, " ", i)}))
@@ -174,7 +174,8 @@ func (r *caseRunner) sendMessage(m queue.Message) string {
 
 const goroutineLabelKey = "adaptertest"
 
-// A goroutineLeakLabel is a profiler label. Goroutines inherit it, so it tells one check's goroutines from all others.
+// A goroutineLeakLabel is a pprof label that identifies the goroutines started by one test case. New goroutines inherit
+// the label from their parent.
 type goroutineLeakLabel string
 
 func newGoroutineLabel() goroutineLeakLabel { return goroutineLeakLabel(rand.Text()) }

@@ -9,15 +9,15 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A sourceUnderTest adds assertions to a source.
+// A sourceUnderTest wraps a source with assertion helpers.
 type sourceUnderTest struct {
 	queue.Source
 
 	t       *caseRunner
-	stopped bool // closed or crashed
+	stopped bool // whether the source has been closed or has crashed
 }
 
-// newWorker opens a source, which is closed by the end of the check.
+// newWorker opens a source that is closed automatically when the test case finishes.
 func (r *caseRunner) newWorker() *sourceUnderTest {
 	s, err := r.queue.Open(r.ctx)
 	if err != nil || s == nil {
@@ -30,8 +30,8 @@ func (r *caseRunner) newWorker() *sourceUnderTest {
 	return w
 }
 
-// newWorkerPair returns two competing workers if the source has a visibility timeout.
-// Otherwise it returns one worker twice, because a second one might get no share of the queue.
+// newWorkerPair returns two competing workers if the source has a visibility timeout. Otherwise it returns the same
+// worker twice, because a second worker might not be assigned any part of the queue.
 func (r *caseRunner) newWorkerPair() (w, other *sourceUnderTest) {
 	w = r.newWorker()
 	if !w.canExtend() {
@@ -40,7 +40,7 @@ func (r *caseRunner) newWorkerPair() (w, other *sourceUnderTest) {
 	return w, r.newWorker()
 }
 
-// newCompetingWorkers returns two workers, or skips the check if they cannot compete for messages.
+// newCompetingWorkers returns two workers, or skips the test case if they cannot compete for messages.
 func (r *caseRunner) newCompetingWorkers() (w, other *sourceUnderTest) {
 	w, other = r.newWorkerPair()
 	r.skipUnless(w != other, "the source has no visibility timeout: its workers do not compete for single messages")
@@ -60,7 +60,7 @@ type receiveResult struct {
 	err  error
 }
 
-// receive calls Receive with the timeout d, and fails if the call hangs.
+// receive calls Receive with a timeout of d and fails the test case if the call hangs.
 func (s *sourceUnderTest) receive(ctx context.Context, limit int, d time.Duration) ([]*queue.Message, error) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
@@ -74,7 +74,7 @@ func (s *sourceUnderTest) receive(ctx context.Context, limit int, d time.Duratio
 	return r.msgs, r.err
 }
 
-// receiveN receives until it has n messages, or fails the check.
+// receiveN calls Receive until it has n messages, and fails the test case if they do not arrive in time.
 func (s *sourceUnderTest) receiveN(n int) []*queue.Message {
 	return s.receiveNWithin(n, s.t.harness.VisibilityTimeout+brokerDelayTolerance)
 }
@@ -108,7 +108,7 @@ func (s *sourceUnderTest) receiveOneAsync() <-chan []*queue.Message {
 	return got
 }
 
-// wantNoMessageFor fails if a message comes within d.
+// wantNoMessageFor fails the test case if a message arrives within d.
 func (s *sourceUnderTest) wantNoMessageFor(d time.Duration) {
 	msgs, err := s.receive(s.t.ctx, 10, d)
 	if len(msgs) > 0 || !errors.Is(err, context.DeadlineExceeded) {
@@ -116,7 +116,8 @@ func (s *sourceUnderTest) wantNoMessageFor(d time.Duration) {
 	}
 }
 
-// wantNoMessageUntil is wantNoMessageFor with a deadline, which may have passed already on a slow machine.
+// wantNoMessageUntil is like wantNoMessageFor but takes a deadline. It does nothing if the deadline has already passed,
+// which can happen on a slow machine.
 func (s *sourceUnderTest) wantNoMessageUntil(end time.Time) {
 	if d := time.Until(end); d > 0 {
 		s.wantNoMessageFor(d)
@@ -137,20 +138,20 @@ func (s *sourceUnderTest) nack(m *queue.Message, delay time.Duration) {
 	}
 }
 
-// callWithTimeout runs f, and fails if it hangs.
+// callWithTimeout runs f and fails the test case if f hangs.
 func (s *sourceUnderTest) callWithTimeout(what string, f func(context.Context) error) error {
 	return callWithTimeout(s.t, what, brokerDelayTolerance, func() error { return f(s.t.ctx) })
 }
 
-// canExtend reports whether the source has a visibility timeout. Otherwise no worker calls Extend.
+// canExtend reports whether the source has a visibility timeout. Workers never call Extend on a source without one.
 func (s *sourceUnderTest) canExtend() bool { return s.Describe().VisibilityTimeout > 0 }
 
-// skipUnlessCanExtend skips the check if the source has no visibility timeout.
+// skipUnlessCanExtend skips the test case if the source has no visibility timeout.
 func (s *sourceUnderTest) skipUnlessCanExtend() {
 	s.t.skipUnless(s.canExtend(), "the source has no visibility timeout")
 }
 
-// extendIfSupported extends a message that the check holds for longer, if the source can.
+// extendIfSupported extends m's visibility timeout, if the source has one.
 func (s *sourceUnderTest) extendIfSupported(m *queue.Message) {
 	if s.canExtend() {
 		if err := s.extend(m); err != nil {
@@ -159,7 +160,8 @@ func (s *sourceUnderTest) extendIfSupported(m *queue.Message) {
 	}
 }
 
-// startHeartbeat extends a message until stop is called. Otherwise a slow broker could redeliver it during the check.
+// startHeartbeat keeps extending m's visibility timeout until stop is called, so that m is not redelivered in the
+// middle of a test case when the broker is slow.
 func (s *sourceUnderTest) startHeartbeat(m *queue.Message) (stop func()) {
 	if !s.canExtend() {
 		return func() {}
@@ -208,26 +210,26 @@ func (s *sourceUnderTest) extend(m *queue.Message) error {
 	return s.callWithTimeout("extend", func(ctx context.Context) error { return s.Extend(ctx, m) })
 }
 
-// Ack is short for Settle.
+// Ack calls Settle with queue.Acked.
 func (s *sourceUnderTest) Ack(ctx context.Context, m *queue.Message) error {
 	_, err := s.Settle(ctx, m, queue.Settlement{Disposition: queue.Acked})
 	return err
 }
 
-// Nack is short for Settle.
+// Nack calls Settle with queue.Nacked and the given delay.
 func (s *sourceUnderTest) Nack(ctx context.Context, m *queue.Message, delay time.Duration) error {
 	_, err := s.Settle(ctx, m, queue.Settlement{Disposition: queue.Nacked, Delay: delay})
 	return err
 }
 
-// DeadLetter is short for Settle.
+// DeadLetter calls Settle with queue.DeadLettered and the details in d.
 func (s *sourceUnderTest) DeadLetter(ctx context.Context, m *queue.Message, d queue.Settlement) error {
 	d.Disposition = queue.DeadLettered
 	_, err := s.Settle(ctx, m, d)
 	return err
 }
 
-// Abandon is short for Settle.
+// Abandon calls Settle with queue.Abandoned.
 func (s *sourceUnderTest) Abandon(ctx context.Context, m *queue.Message) error {
 	_, err := s.Settle(ctx, m, queue.Settlement{Disposition: queue.Abandoned})
 	return err

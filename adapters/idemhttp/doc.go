@@ -1,13 +1,13 @@
 // Package idemhttp makes the routes of a net/http server safe to retry. The client sends an Idempotency-Key header, the
 // handler runs once, and duplicates get the stored response.
 //
-//	idem, err := idemhttp.New(store, idemhttp.Config{Tenant: account}) // account says who is logged in.
+//	idem, err := idemhttp.New(store, idemhttp.Config{Tenant: account}) // account returns the logged-in account.
 //
 //	mux.Handle("POST /refunds", authenticate(idem.Once("refund", dedupe.AtMostOnce(), refunds)))
 //
-// [Middleware.Once] protects any http.Handler, and [JSON] takes the same function as consumer.JSON. Authenticate and
-// authorize before the middleware, because a replayed response skips everything behind it. docs/http.md is the guide,
-// and lists the error codes.
+// [Middleware.Once] protects any http.Handler, and [JSON] takes the same kind of function as consumer.JSON.
+// Authenticate and authorize requests before they reach the middleware, because a replayed response bypasses everything
+// that the middleware wraps. See docs/http.md for a guide and the list of error codes.
 //
 // The header and the statuses 400, 409 and 422 follow the IETF draft, and errors are problem details (RFC 9457):
 // https://datatracker.ietf.org/doc/draft-ietf-httpapi-idempotency-key-header/
@@ -20,14 +20,15 @@
 // the same method, path, query and body, or it gets 422. Headers are not compared. If the store is down, the response
 // is 503, and the handler does not run.
 //
-// A client that hangs up does not cancel the handler. Its context has the request's values, but not its deadline, so
-// give your calls their own timeouts.
+// The handler is not canceled when the client disconnects. The handler's context carries the request's values but not
+// its deadline, so set your own timeouts on outgoing calls.
 //
 // # Unknown outcomes
 //
-// If a handler fails after it may have charged, the route's [dedupe.Recovery] decides what happens next. Unless it
-// allows another run, duplicates get 409 outcome_pending until the outcome is resolved.
+// If a handler fails at a point where it may already have charged the customer, the route's [dedupe.Recovery]
+// determines what happens next. Unless the recovery allows the handler to run again, duplicates get 409 outcome_pending
+// until the outcome is resolved.
 //
-// Under reconcile.Lookup or Void, the client's retry triggers the lookup once it is due. For clients that never come
-// back, run a reconciler: pass [Middleware.Dedupe] to reconcile.New.
+// With reconcile.Lookup or Void, a retry from the client triggers the lookup once it is due. To cover clients that
+// never retry, run a reconciler by passing [Middleware.Dedupe] to reconcile.New.
 package idemhttp

@@ -75,13 +75,13 @@ func pay(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintln(w, id)
 }
 
-// account stands in for your authentication. It believes any user name, which yours must not.
+// account is a placeholder for your authentication. It trusts any user name, which real code must never do.
 func account(r *http.Request) string {
 	user, _, _ := r.BasicAuth()
 	return user
 }
 
-// chargeCard stands in for your provider. It charges 13 cents too, but then times out.
+// chargeCard simulates your payment provider. If the amount is 13 cents, it charges the card but returns a timeout.
 func chargeCard(_ context.Context, cents int) (string, error) {
 	fmt.Println("provider: charged", cents)
 	if cents == 13 {

@@ -38,7 +38,8 @@ func ExampleJSON() {
 	// 201 "ch_1" replayed: true
 }
 
-// A function reads a path value, and declines. The retry gets the same problem, and the function does not run again.
+// In this example, the function reads the card from the URL path and declines the payment. The retry gets the same
+// error response without running the function again.
 func ExampleFail() {
 	e, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true})
 	if err != nil {
@@ -63,7 +64,8 @@ func ExampleFail() {
 	// 402 true
 }
 
-// A plain handler charges in a step, and then fails. The retry skips the completed step.
+// In this example, an ordinary http.Handler charges a card in a step and then fails. The retry skips the completed
+// step.
 func ExampleOperation() {
 	e, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true})
 	if err != nil {
@@ -96,13 +98,13 @@ func ExampleOperation() {
 	// 201
 }
 
-// This sender puts its event's id into a header, which its signature must cover.
+// In this example, the sender puts the event ID in a header. The sender's signature must cover that header.
 func ExampleKeyFunc() {
 	eventID := func(r *http.Request, _ []byte) (string, error) { return r.Header.Get("Webhook-Id"), nil }
 	e, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true, Webhook: &idemhttp.WebhookConfig{
 		Key:       idemhttp.KeyFunc(eventID),
 		Verify:    func(*http.Request, []byte) error { return nil },                          // Check the signature.
-		CreatedAt: func(*http.Request, []byte) (time.Time, error) { return time.Now(), nil }, // Take the event's time.
+		CreatedAt: func(*http.Request, []byte) (time.Time, error) { return time.Now(), nil }, // Use the event's time.
 	}})
 	if err != nil {
 		log.Fatal(err)

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A sender delivers one event twice, and somebody forges another. The handler runs once.
+// In this example, one event is delivered twice and a second event has a forged signature. The handler runs only once.
 func ExampleWebhookConfig() {
 	// Read your secret from a secret store, and refuse to start if it is empty.
 	secret := []byte("only for this example")
@@ -63,7 +63,7 @@ func ExampleWebhookConfig() {
 	// 401
 }
 
-// deliverEvent stands in for the sender.
+// deliverEvent simulates the webhook sender.
 func deliverEvent(server http.Handler, id string, secret []byte) {
 	event := fmt.Sprintf(`{"id":%q,"created":%q}`, id, time.Now().Format(time.RFC3339))
 	mac := hmac.New(sha256.New, secret)

@@ -18,7 +18,7 @@ type problemResponse struct {
 	status       int
 	code, detail string
 	retryAfter   time.Duration // 0 if a retry cannot help
-	logAdvice    string        // for the server's log; the client never sees it
+	logAdvice    string        // logged on the server and never sent to the client
 }
 
 func nonRetryableProblem(status int, code, detail string) *problemResponse {
@@ -39,8 +39,8 @@ func handlerFailedProblem(wait time.Duration) *problemResponse {
 	return retryableProblem(http.StatusInternalServerError, "handler_failed", "The server failed.", wait)
 }
 
-// retryRequestedProblem is for a webhook's function that has failed for now. No record was read, so it must not say
-// not_committed: an earlier delivery may have taken effect.
+// retryRequestedProblem returns the response for a transient failure in a WebhookConfig callback. The code must not be
+// not_committed, because the record has not been read and an earlier delivery may have taken effect.
 func retryRequestedProblem(err error) *problemResponse {
 	wait, _ := engine.RetryDelayOf(err)
 	p := handlerFailedProblem(wait)
@@ -61,7 +61,7 @@ func badCreatedAtProblem(detail string) *problemResponse {
 }
 
 func badBodyProblem(err error) *problemResponse {
-	if engine.IsMarkedRetryable(err) { // It comes from Webhook.FingerprintInput.
+	if engine.IsMarkedRetryable(err) { // The error comes from Webhook.FingerprintInput.
 		return retryRequestedProblem(err)
 	}
 	if e, ok := errors.AsType[*http.MaxBytesError](err); ok {
@@ -72,12 +72,12 @@ func badBodyProblem(err error) *problemResponse {
 		return retryableProblem(http.StatusRequestTimeout, "body_incomplete", "The body did not arrive in full.", 0)
 	}
 	if e, ok := errors.AsType[*engine.Error](err); ok {
-		err = e.Err // The wrapper names the tenant and the operation, which are the server's business.
+		err = e.Err // Unwrap the error to avoid exposing the tenant and operation name to the client.
 	}
 	return nonRetryableProblem(http.StatusBadRequest, "body_malformed", err.Error())
 }
 
-// toResult encodes the problem as RFC 9457 says, or in the API's own format.
+// toResult encodes the problem in RFC 9457 format, or with Config.ProblemBody if that is set.
 func (p *problemResponse) toResult(cfg *Config) dedupe.Result {
 	kind := "about:blank"
 	headers := map[string]string{}
@@ -93,8 +93,9 @@ func (p *problemResponse) toResult(cfg *Config) dedupe.Result {
 		"code": p.code, "detail": p.detail, "retryable": p.retryAfter > 0,
 	})
 	res.ContentType = "application/problem+json"
-	// One problem has status 200: result_omitted says that the operation succeeded, but its response is not stored. In
-	// the API's own error format, an SDK would take it for a failure, and its caller would pay again.
+	// Skip ProblemBody for result_omitted, which has status 200 and means that the operation succeeded but its response
+	// was not stored. If it used the API's error format, an SDK would mistake it for a failure and the caller would pay
+	// again.
 	if cfg.ProblemBody != nil && p.status >= http.StatusBadRequest {
 		res = engine.JSONResult(cfg.ProblemBody(p.status, p.code, p.detail))
 	}

@@ -17,23 +17,24 @@ import (
 	"github.com/claimonce/claimonce/internal/httpoutcome"
 )
 
-// maxBufferedBody limits the memory for one response.
-// It exceeds MaxResultBytes because a ResultStorage may compress or offload a body.
+// maxBufferedBody limits the memory used to buffer one response. It is larger than MaxResultBytes because a
+// ResultStorage may compress or offload the body.
 const maxBufferedBody = 8 << 20
 
-// A responseRecorder holds a handler's response back until the outcome is recorded. Otherwise a client could see a
-// success that its retry would not find. A success or a final rejection is normally stored, and replayed to retries.
+// A responseRecorder buffers a handler's response until the outcome has been recorded. Otherwise a client could see a
+// success that was never stored, and get a different answer on retry. Successes and permanent rejections are normally
+// stored and replayed to retries.
 //
 // Invariants:
-//   - status is 0 until the handler writes one. From then on, status stays, and headerSnapshot is set.
-//   - Nothing reaches client before sendBuffered or a hijack.
-//     Only an event stream and a body over maxBufferedBody call sendBuffered early.
+//   - status is 0 until the handler writes a status. After that, status never changes and headerSnapshot is set.
+//   - Nothing is written to client until sendBuffered is called or the connection is hijacked. Apart from a hijack, the
+//     response is sent early only for an event stream or a body larger than maxBufferedBody.
 //   - A truncated response is never stored.
 type responseRecorder struct {
 	client         http.ResponseWriter
-	outerHeader    http.Header // set by outer middleware
-	header         http.Header // a copy of outerHeader, which the handler changes
-	headerSnapshot http.Header // header, as it was when the status was written
+	outerHeader    http.Header // headers set by outer middleware
+	header         http.Header // copy of outerHeader for the handler to modify
+	headerSnapshot http.Header // copy of header taken when the status was written
 	status         int
 	body           []byte
 	sent           bool // the response has started, so further writes go straight to the client
@@ -48,7 +49,7 @@ func (r *responseRecorder) Header() http.Header {
 }
 
 func (r *responseRecorder) WriteHeader(status int) {
-	if r.status == 0 && status < http.StatusContinue { // net/http panics too. Going on would record a success.
+	if r.status == 0 && status < http.StatusContinue { // Panic as net/http does, rather than record a success.
 		panic(fmt.Errorf("idemhttp: invalid status %d", status))
 	}
 	if r.status == 0 && (status >= http.StatusOK || status == http.StatusSwitchingProtocols) {
@@ -71,11 +72,12 @@ func (r *responseRecorder) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Flush sends only a stream of events early. Proxies flush ordinary responses too, and those must wait for the record.
+// Flush starts the response early only if it is an event stream. Proxies also flush ordinary responses, but those must
+// stay buffered until the outcome is recorded.
 func (r *responseRecorder) Flush() {
 	r.WriteHeader(http.StatusOK)
 	events := strings.HasPrefix(r.headerSnapshot.Get("Content-Type"), "text/event-stream")
-	if r.sent || events && r.status != http.StatusNoContent { // The header of a 204 would be a whole response.
+	if r.sent || events && r.status != http.StatusNoContent { // Flushing a 204 would send the complete response.
 		r.startStreaming()
 		_ = http.NewResponseController(r.client).Flush() // An http.Flusher cannot report errors.
 	}
@@ -93,22 +95,22 @@ func (r *responseRecorder) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return conn, rw, err
 }
 
-// CloseNotify never fires, because a client that hangs up does not stop the handler. gin's Stream needs the method.
+// CloseNotify exists because gin's Stream requires it. The channel never fires, because a client disconnect must not
+// stop the handler.
 func (*responseRecorder) CloseNotify() <-chan bool { return nil }
 
 // Unwrap lets an [http.ResponseController] set deadlines.
 func (r *responseRecorder) Unwrap() http.ResponseWriter { return r.client }
 
-// startStreaming begins the response early.
-// It drops Content-Length, so that the client sees the response end only when the middleware returns, after recording
-// the outcome.
+// startStreaming starts sending the response before the outcome is recorded. It removes Content-Length so that the
+// client does not consider the response complete until the middleware has recorded the outcome and returned.
 func (r *responseRecorder) startStreaming() {
 	r.WriteHeader(http.StatusOK)
 	r.headerSnapshot.Del("Content-Length")
 	r.sendBuffered()
 }
 
-// sendBuffered writes the buffered response.
+// sendBuffered writes the buffered response to the client, unless it has already been sent.
 func (r *responseRecorder) sendBuffered() {
 	if r.sent {
 		return
@@ -119,7 +121,8 @@ func (r *responseRecorder) sendBuffered() {
 	r.sent = true
 }
 
-// toStoredResult returns the response for the engine, which drops the headers that must not be replayed.
+// toStoredResult converts the response into a result for the engine to store. The engine removes any headers that must
+// not be replayed.
 func (r *responseRecorder) toStoredResult() dedupe.Result {
 	r.WriteHeader(http.StatusOK)
 	if r.truncated {
@@ -140,7 +143,8 @@ func isAdditiveHeader(name string) bool {
 	return name == "Vary" || name == "Link" || name == "Set-Cookie"
 }
 
-// handlerHeaderValues returns what the handler has set in a header, or added to a list.
+// handlerHeaderValues returns the values that the handler set or appended for the named header, as opposed to those
+// inherited from outer middleware.
 func (r *responseRecorder) handlerHeaderValues(name string) []string {
 	values, outer := r.headerSnapshot[name], r.outerHeader[name]
 	n := len(outer)
@@ -150,18 +154,20 @@ func (r *responseRecorder) handlerHeaderValues(name string) []string {
 	return values
 }
 
-// handlerHeaders returns the headers to store. Outer middleware sets its own again for a replay.
+// handlerHeaders returns the headers that the handler set. Headers from outer middleware are not stored, because that
+// middleware sets them again on a replay.
 func (r *responseRecorder) handlerHeaders() map[string]string {
 	own := make(map[string]string, len(r.headerSnapshot))
 	for name := range r.headerSnapshot {
 		if values := r.handlerHeaderValues(name); len(values) > 0 {
-			own[name] = strings.Join(values, ", ") // This keeps their meaning: RFC 9110, section 5.3.
+			own[name] = strings.Join(values, ", ") // Equivalent to separate lines; see RFC 9110, section 5.3.
 		}
 	}
 	return own
 }
 
-// sendHeaders passes on the handler's changes, including headers that are never stored, such as cookies.
+// sendHeaders applies the handler's header changes to the client's response, including headers that are never stored,
+// such as cookies.
 func (r *responseRecorder) sendHeaders() {
 	h := r.client.Header()
 	for name := range r.outerHeader {
@@ -175,7 +181,7 @@ func (r *responseRecorder) sendHeaders() {
 	}
 }
 
-// mergeResultHeaders puts a result's headers on top of those of outer middleware.
+// mergeResultHeaders merges a result's headers into h, which holds the headers set by outer middleware.
 func mergeResultHeaders(h http.Header, own map[string]string) {
 	for name, value := range own {
 		if name = http.CanonicalHeaderKey(name); isAdditiveHeader(name) {
@@ -186,7 +192,8 @@ func mergeResultHeaders(h http.Header, own map[string]string) {
 	}
 }
 
-// gunzipIfNeeded undoes the handler's gzip if the retry does not ask for it. Other codings would need a dependency.
+// gunzipIfNeeded decompresses a stored gzip response if the retried request does not accept gzip. Other encodings are
+// left as is, to avoid adding a dependency.
 func gunzipIfNeeded(r *http.Request, res dedupe.Result) dedupe.Result {
 	if res.Headers["Content-Encoding"] != "gzip" || acceptsGzip(r) {
 		return res

@@ -10,14 +10,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Close implements [queue.Source]. It commits the finished records and leaves the group, so that other members take
-// over at once. A consumer calls it at the end of its Run.
+// Close implements [queue.Source]. It commits the finished records and leaves the group, so that other members can take
+// over immediately. A consumer calls Close before its Run method returns.
 //
-// Close waits at most 8 seconds. A silent broker is no error, because a lost commit only causes duplicates. Close fails
-// if ctx is canceled, or ends within 4.5 seconds, before the work is done.
+// Close waits at most 8 seconds. An unresponsive broker is not treated as an error, because a lost commit only causes
+// duplicate deliveries. Close returns an error if ctx is done before shutdown completes, which can happen if ctx is
+// canceled or its deadline is within 4.5 seconds.
 //
-// After [Source.Redrive], it also fails if the commit misses a dead letter that was sent back. The next redrive would
-// send that one again.
+// After [Source.Redrive], Close also returns an error if a redriven dead letter was not committed, because the next
+// redrive would send it again.
 func (s *Source) Close(ctx context.Context) error {
 	s.mu.Lock()
 	first := !s.closed
@@ -35,17 +36,18 @@ func (s *Source) Close(ctx context.Context) error {
 	}
 }
 
-// The time to close has three parts: the last commit, clientLeaveTimeout and leaveRequestTimeout.
+// The time budget for Close is split between the final commit, clientLeaveTimeout and leaveRequestTimeout.
 const (
-	// maxCloseTimeout is the whole time if the caller has enough. If it is used up, the partitions are freed when the
-	// member's session ends.
+	// maxCloseTimeout is the total time allowed for Close, unless the caller's deadline is sooner. If Close times out,
+	// the broker reassigns the partitions when the member's session expires.
 	maxCloseTimeout = 8 * time.Second
-	// minCloseTimeout leaves 3 s for the last commit, even if the caller stops waiting sooner.
+	// minCloseTimeout leaves 3 seconds for the final commit, even if the caller stops waiting sooner.
 	minCloseTimeout = 3*time.Second + clientLeaveTimeout + leaveRequestTimeout
 	// clientLeaveTimeout is how long the client may take to leave the group.
 	// It is enough unless a rebalance is under way.
 	clientLeaveTimeout = time.Second
-	// leaveRequestTimeout is kept for the source's own request to leave.
+	// leaveRequestTimeout is reserved for the LeaveGroup request that the source sends if the client is too slow to
+	// leave.
 	leaveRequestTimeout = 500 * time.Millisecond
 	// closeMargin lets Close return before its caller's deadline.
 	closeMargin = 250 * time.Millisecond
@@ -59,8 +61,9 @@ func closeTimeout(ctx context.Context) time.Duration {
 	return min(max(time.Until(deadline)-closeMargin, minCloseTimeout), maxCloseTimeout)
 }
 
-// closeWithin stops waiting after limit, whatever hangs. Not every wait has a context: a rebalance's commit holds a
-// lock that the last commit needs, and each client waits a second for the broker to take its last metrics.
+// closeWithin shuts the source down and returns after at most limit, even if the shutdown hangs. A context is not
+// enough, because some waits cannot be canceled: a commit during a rebalance holds a lock that the final commit needs,
+// and each client waits up to a second for the broker to accept its final metrics.
 func (s *Source) closeWithin(ctx context.Context, limit time.Duration) {
 	defer close(s.closeDone)
 	if !runWithTimeout(limit, func() { s.shutDown(ctx, limit) }) {
@@ -69,8 +72,8 @@ func (s *Source) closeWithin(ctx context.Context, limit time.Duration) {
 	}
 }
 
-// shutDown commits a last time, leaves the group and closes the clients. The context for committing ends before the one
-// for leaving, so that a slow commit cannot use up all of limit.
+// shutDown makes the final commit, leaves the group and closes the clients. The commit has an earlier deadline, so that
+// there is still time to leave the group if it is slow.
 func (s *Source) shutDown(ctx context.Context, limit time.Duration) {
 	leaving, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -82,7 +85,7 @@ func (s *Source) shutDown(ctx context.Context, limit time.Duration) {
 	s.mu.Unlock()
 	if client != nil {
 		stopTasks()
-		// A rebalance's commit may hang and hold the lock. That must not use up the time to leave.
+		// A commit during a rebalance may hang while holding commitMu, so stop waiting in time to leave the group.
 		runWithTimeout(limit-clientLeaveTimeout-leaveRequestTimeout, func() {
 			s.tasks.Wait()
 			s.releaseAllPartitions(committing)
@@ -94,7 +97,8 @@ func (s *Source) shutDown(ctx context.Context, limit time.Duration) {
 	}
 }
 
-// releaseAllPartitions commits before the source leaves the group. The client would wait for a running rebalance first.
+// releaseAllPartitions commits and drops all assigned partitions before the source leaves the group. Leaving this to
+// the client would delay the commit until any rebalance in progress had finished.
 func (s *Source) releaseAllPartitions(ctx context.Context) {
 	s.commitMu.Lock()
 	defer s.commitMu.Unlock()
@@ -108,15 +112,15 @@ func (s *Source) releaseAllPartitions(ctx context.Context) {
 	s.dropPartitions(parts)
 }
 
-// leaveGroup closes the client, which leaves the group and so frees the partitions at once.
-// But the client waits for a running rebalance, and that can last as long as a dead member's session. The source then
-// tells the broker directly.
+// leaveGroup closes the client, which normally leaves the group and frees the partitions immediately. However, the
+// client first waits for any rebalance in progress, which can take until a dead member's session expires. In that case,
+// leaveGroup sends the LeaveGroup request itself.
 func (s *Source) leaveGroup(ctx context.Context, client *kgo.Client) {
 	if runWithTimeout(clientLeaveTimeout, client.CloseAllowingRebalance) {
 		return
 	}
 	if groupInstanceID(client) != nil {
-		return // A static member does not leave.
+		return // Static members stay in the group when they shut down.
 	}
 	req := kmsg.NewPtrLeaveGroupRequest()
 	req.Group = s.cfg.Group
@@ -124,10 +128,10 @@ func (s *Source) leaveGroup(ctx context.Context, client *kgo.Client) {
 	m := kmsg.NewLeaveGroupRequestMember()
 	m.MemberID = req.MemberID
 	req.Members = append(req.Members, m)
-	_, _ = req.RequestWith(ctx, s.producer.client) // If it fails, the membership ends with the session.
+	_, _ = req.RequestWith(ctx, s.producer.client) // On failure, the member is removed when its session expires.
 }
 
-// runWithTimeout runs f, and reports whether it returned in time. Otherwise f goes on in the background.
+// runWithTimeout runs f and reports whether it returned within limit. If not, f keeps running in the background.
 func runWithTimeout(limit time.Duration, f func()) bool {
 	ended := make(chan struct{})
 	go func() {

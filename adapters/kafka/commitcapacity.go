@@ -8,26 +8,27 @@ import (
 )
 
 // A record that was forwarded (copied to the dead-letter or Retry topic, or redriven) must not be delivered again. Its
-// idempotency key would not stop it: an operation that is out of attempts gets new ones, as after a redrive. But the
-// committed offset cannot pass an earlier, unfinished record. So each commit's metadata lists the forwarded offsets
-// above it, as ranges. This file keeps that list within the broker's size limit, 4 KiB by default.
+// idempotency key would not prevent a rerun, because an operation that has exhausted its attempts is given new ones,
+// just as after a redrive. However, the committed offset cannot advance past an earlier unfinished record, so the
+// commit metadata lists the ranges of forwarded offsets beyond it. This file keeps that list within the broker's size
+// limit, 4 KiB by default.
 //
-// When the list is nearly full, the source parks records: it does not deliver them until there is room. Once a handler
-// has failed, it would be too late to refuse the dead letter.
+// When the list is nearly full, the source parks records, meaning that it delays their delivery until there is room.
+// This has to happen before delivery, because once a handler has failed it is too late to refuse to dead-letter the
+// record.
 
 // These limits are fractions of the metadata's maximum size.
 const (
-	// metadataHardLimit is where all but the oldest record wait,
-	// because even extending a range takes a few bits.
-	// The rest is for the records that the worker holds already.
+	// metadataHardLimit is the usage at which every record except the oldest is parked, because even extending an
+	// existing range takes a few bits. The remaining space is reserved for records that the worker already holds.
 	metadataHardLimit = 0.8
-	// metadataSoftLimit is where records that would start a new range begin to wait.
+	// metadataSoftLimit is the usage at which a record is parked if forwarding it would add a new range.
 	metadataSoftLimit = 0.75
-	// metadataRedriveLimit is where a redrive stops.
-	// It is lower, so that the next redrive still receives every dead letter.
+	// metadataRedriveLimit is the usage at which a redrive stops. It is below metadataSoftLimit so that the next
+	// redrive still receives every dead letter.
 	metadataRedriveLimit = 0.73
-	// metadataRedriveAheadLimit is where a redrive stops adding ranges beyond the last forwarded offset. That leaves
-	// room to redrive the earlier dead letters that were skipped.
+	// metadataRedriveAheadLimit is the usage at which a redrive stops adding ranges beyond the last forwarded offset.
+	// This leaves room to redrive earlier dead letters that were skipped.
 	metadataRedriveAheadLimit = 0.68
 )
 
@@ -36,8 +37,7 @@ func (s *Source) updateCommitMetadataUsage(p *assignedPartition) {
 	p.metadataUsage = p.tracker.MetadataUsage(s.metadataLimit)
 }
 
-// mayOverflowCommitMetadata reports whether a commit might not hold the record if it were forwarded.
-// The caller holds mu.
+// mayOverflowCommitMetadata reports whether forwarding r could make the commit metadata too large. The caller holds mu.
 func (r *recordDelivery) mayOverflowCommitMetadata() bool {
 	if r.part.metadataUsage >= metadataHardLimit {
 		first, _, _ := r.part.tracker.CommitOffset()
@@ -46,8 +46,8 @@ func (r *recordDelivery) mayOverflowCommitMetadata() bool {
 	return r.part.metadataUsage >= metadataSoftLimit && r.part.tracker.WouldAddRange(r.offset)
 }
 
-// scheduleParkedRecord schedules the record at offset, if it is parked and fits into the commit by now.
-// The caller holds mu.
+// scheduleParkedRecord schedules the record at offset for delivery if it is parked and the commit metadata now has room
+// for it. The caller holds mu.
 func (s *Source) scheduleParkedRecord(p *assignedPartition, offset int64) {
 	if r := p.parked[offset]; r != nil && !r.mayOverflowCommitMetadata() {
 		delete(p.parked, offset)
@@ -55,8 +55,8 @@ func (s *Source) scheduleParkedRecord(p *assignedPartition, offset int64) {
 	}
 }
 
-// checkCommitMetadataCapacity runs once a second.
-// It lets parked records go on, and logs the partitions whose commit is full.
+// checkCommitMetadataCapacity releases the parked records that now fit in the commit metadata, and warns about
+// partitions whose metadata is nearly full. It runs once a second.
 func (s *Source) checkCommitMetadataCapacity(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,7 +83,7 @@ func (s *Source) checkCommitMetadataCapacity(now time.Time) {
 var errTooManyRedriveGaps = errors.New("the commit cannot record more gaps between redriven messages; " +
 	"redrive the oldest dead letters first; see docs/kafka.md#many-dead-letters")
 
-// canCommitRedrive reports whether a commit has room for one more redriven dead letter.
+// canCommitRedrive reports whether the commit metadata has room for one more redriven dead letter.
 func (s *Source) canCommitRedrive(r *recordDelivery) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -16,30 +16,32 @@ import (
 	"github.com/claimonce/claimonce/internal/httpoutcome"
 )
 
-// maxBufferedBody is how much of a response an attempt reads. If the body breaks off within it, the request is retried.
+// maxBufferedBody is how much of the response body an attempt reads up front. If reading fails before this limit, the
+// request is retried.
 const maxBufferedBody = 1 << 20
 
-// An attemptResult is the response or the error of one try of a request with an idempotency key. The transport uses it
-// to decide whether to retry, and whether the server may have acted. The caller must never take "may have acted" for a
-// failure, or it would send the request under a new key and pay twice.
+// An attemptResult is the response or error from one attempt to send a request. The transport uses it to decide whether
+// to retry and whether the server may have executed the request. A request that may have been executed must never look
+// like a failure, or the caller would resend it with a new key and pay twice.
 type attemptResult struct {
 	resp       *http.Response
 	bodyPrefix []byte // the first maxBufferedBody bytes of the response's body
 	err        error
-	// resent says that Base sent the request more than once. The response tells nothing about the earlier copies.
+	// resent is true if Base sent the request more than once. The response reveals nothing about the earlier sends.
 	resent bool
 }
 
 func (t *Transport) sendOnce(req *http.Request, body []byte) attemptResult {
-	// A deadline would also cut off the rest of a long body, which the caller reads later.
+	// Use a timer rather than a context deadline, which would also apply while the caller reads the rest of a long
+	// body.
 	ctx, cancel := context.WithCancelCause(req.Context())
 	timer := time.AfterFunc(t.AttemptTimeout, func() {
 		cancel(fmt.Errorf("no response within %v: %w", t.AttemptTimeout, context.DeadlineExceeded))
 	})
 	defer timer.Stop()
 
-	// With GetBody, http.Transport would add uncounted retries of its own: see its documentation.
-	// It can still repeat a request without a body, so the copies are counted.
+	// Clear GetBody so that http.Transport does not add retries of its own (see its documentation). It can still resend
+	// a request that has no body, so count how many times the request is written.
 	var copies atomic.Int32
 	try := req.Clone(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { copies.Add(1) }}))
 	try.GetBody = nil
@@ -70,7 +72,8 @@ func (a attemptResult) close() {
 	}
 }
 
-// closeAsUnknownOutcome frees the connection, because callers close nothing after an error.
+// closeAsUnknownOutcome converts the attempt into an UnknownError. It releases the connection, because callers do not
+// close a response body after an error.
 func (a attemptResult) closeAsUnknownOutcome(ctx context.Context) error {
 	a.close()
 	if a.resp != nil {
@@ -83,7 +86,7 @@ func (a attemptResult) closeAsUnknownOutcome(ctx context.Context) error {
 	return &UnknownError{Response: a.resp, Err: a.err}
 }
 
-// A cancelOnCloseBody ends the attempt's context when it is closed.
+// A cancelOnCloseBody cancels the attempt's context when it is closed.
 type cancelOnCloseBody struct {
 	io.Reader
 
@@ -96,13 +99,13 @@ func (b cancelOnCloseBody) Close() error {
 	return b.source.Close()
 }
 
-// An attemptVerdict says what follows from an attempt.
+// An attemptVerdict tells the transport how to proceed after an attempt.
 type attemptVerdict struct {
 	retry          bool // another attempt may help
-	outcomeUnknown bool // the operation may have taken effect, and no response has told
+	outcomeUnknown bool // the operation may have taken effect, and no response has revealed whether it did
 }
 
-// decideRetry judges an attempt by its response. wasUnknown says that an earlier attempt left the outcome unknown.
+// decideRetry classifies the result of an attempt. wasUnknown is true if an earlier attempt left the outcome unknown.
 func (a attemptResult) decideRetry(wasUnknown bool) attemptVerdict {
 	if a.err != nil {
 		_, untrusted := errors.AsType[*tls.CertificateVerificationError](a.err)
@@ -115,9 +118,10 @@ func (a attemptResult) decideRetry(wasUnknown bool) attemptVerdict {
 	case !wasUnknown && !a.resent, m.Replayed, status < http.StatusMultipleChoices:
 		return attemptVerdict{retry: m.Retryable}
 	default:
-		// An earlier copy of the request may have taken effect, and this response does not rule that out. A gateway may
-		// have sent it, or the earlier copy may have caused it ("locked", "exists"). So retry even a rejection: if the
-		// server has stored it as the key's outcome, the next response is marked as a replay, and can be trusted.
+		// An earlier send of the request may have taken effect. This response does not rule that out, because it may
+		// come from a gateway or be caused by the earlier send ("locked", "exists"). Therefore retry even after a
+		// rejection: if the server stored it as the key's outcome, the next response will be marked as a replay and can
+		// be trusted.
 		return attemptVerdict{retry: m.Retryable || m.Outcome == httpoutcome.Declined, outcomeUnknown: true}
 	}
 }

@@ -5,25 +5,26 @@
 //	req.Header.Set("Idempotency-Key", key) // Save the key first: see keys.For.
 //	resp, err := c.Do(req)
 //	if errors.Is(err, retryhttp.ErrUnknown) {
-//		// It may have succeeded. Send it again later, with the same key.
+//		// The request may have succeeded. Send it again later with the same key.
 //	}
 //
-// Use it only for a server that promises to honor the header, such as one behind package idemhttp. Any other server
-// executes every retry.
+// Use this package only with a server that promises to honor the header, such as one that uses package idemhttp. Any
+// other server executes every retry.
 //
-// Limit a call with its context, and not with [net/http.Client.Timeout], whose error would hide [ErrUnknown].
+// To set a timeout, use the request's context rather than [net/http.Client.Timeout], whose error would hide
+// [ErrUnknown].
 //
 // This package's API is promised: it changes only as docs/upgrading.md allows.
 //
 // # What is retried
 //
-// The [Transport] retries network errors, timeouts, responses that break off, 408, 425, 429, 500, 502, 503 and 504, and
-// a 4xx that says that the key is in use. It waits for Retry-After, plus a backoff with jitter. It follows 307 and 308
-// only within the request's scheme and host.
+// The [Transport] retries after network errors, timeouts, truncated responses, statuses 408, 425, 429, 500, 502, 503
+// and 504, and any 4xx that indicates that the key is in use. Between attempts, it waits for Retry-After plus a backoff
+// with jitter. It follows 307 and 308 redirects only to the same scheme and host.
 //
-// If an attempt may have been executed, and no later one tells the outcome, the error is an [UnknownError]. Otherwise
-// you get the last response, whatever its status.
+// If an attempt may have been executed and no later attempt reveals the outcome, the Transport returns an
+// [UnknownError]. Otherwise it returns the last response, regardless of its status.
 //
-// A request without a key is not retried. The Transport never makes up a key, because that key would not survive a
-// restart.
+// Requests without a key are not retried. The Transport never generates a key, because a generated key would not
+// survive a restart.
 package retryhttp

@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// The server charges, and its response gets lost. The retry gets the stored response.
+// In this example, the server makes the charge but its response is lost. The retry gets the stored response.
 func Example() {
 	server := flakyServer()
 	defer server.Close()
@@ -40,7 +40,8 @@ func Example() {
 	// 201 Created replayed: true
 }
 
-// Every attempt gets a 502, which a gateway may send after the charge. That is no failure.
+// In this example, every attempt gets a 502. A gateway can return that status after the charge has gone through, so the
+// payment must not be treated as failed.
 func ExampleUnknownError() {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusBadGateway)

@@ -17,8 +17,9 @@ import (
 // A Transport retries requests that have an Idempotency-Key or X-Idempotency-Key header. The zero value is ready for
 // use, and safe for concurrent use.
 //
-// Every attempt has the same headers and body, which is held in memory. Once an attempt may have been executed, only a
-// success or a replayed response tells the outcome. Without one, the call ends with an [UnknownError].
+// Every attempt sends the same headers and body, so the body is buffered in memory. Once an attempt may have been
+// executed, only a success or a replayed response is accepted as the outcome. If neither arrives, the call returns an
+// [UnknownError].
 type Transport struct {
 	// Base sends each attempt. Put credentials, tracing and logging here. Add credentials only for your API's host,
 	// because a request without a key follows any redirect.
@@ -29,13 +30,13 @@ type Transport struct {
 	//
 	// The default is 6.
 	MaxAttempts int
-	// AttemptTimeout is how long one attempt may take, up to the first MiB of its response. Set it above your server's
-	// slowest response.
+	// AttemptTimeout limits the duration of one attempt, including reading the first MiB of the response. Set it higher
+	// than your server's slowest response time.
 	//
 	// The default is 30 seconds.
 	AttemptTimeout time.Duration
-	// Backoff is the longest pause after the first attempt. It doubles with each further attempt, and each pause is a
-	// random part of it.
+	// Backoff is the upper bound on the delay before the first retry. The bound doubles with each attempt, and the
+	// actual delay is chosen at random between zero and the bound.
 	//
 	// The default is 500 milliseconds.
 	Backoff time.Duration
@@ -43,7 +44,8 @@ type Transport struct {
 	//
 	// The default is 10 seconds.
 	MaxBackoff time.Duration
-	// MaxRetryAfter is the longest Retry-After that the Transport waits for. A longer one ends the call at once.
+	// MaxRetryAfter is the longest Retry-After that the Transport honors. If the server asks for a longer wait, the
+	// call returns immediately.
 	//
 	// The default is 30 seconds.
 	MaxRetryAfter time.Duration
@@ -75,17 +77,18 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return filled.sendWithRetries(req, body)
 }
 
-// checkRedirect does not follow a redirect if its target's response would say nothing about the operation.
+// checkRedirect returns an error if req results from a redirect whose target cannot be trusted to report the
+// operation's outcome.
 func checkRedirect(req *http.Request) error {
 	if req.Response == nil {
 		return nil
 	}
 	var change string
 	switch from := req.Response.Request; {
-	case from.Method != req.Method: // After 301, 302 or 303, a login page's 200 would pass for a payment.
+	case from.Method != req.Method: // After a 301, 302 or 303, a 200 from a login page would look like success.
 		change = "turns the " + from.Method + " into a " + req.Method
 	case from.URL.Scheme != req.URL.Scheme || !strings.EqualFold(from.URL.Host, req.URL.Host):
-		// Another server does not know the key, and it would get the credentials that Base adds.
+		// A different server would not recognize the key, and would receive the credentials that Base adds.
 		change = "leads to another scheme or host"
 	default:
 		return nil
@@ -94,7 +97,7 @@ func checkRedirect(req *http.Request) error {
 		"http.ErrUseLastResponse", req.Response.StatusCode, change)}
 }
 
-// CloseIdleConnections passes [http.Client.CloseIdleConnections] on to Base.
+// CloseIdleConnections forwards [http.Client.CloseIdleConnections] to Base.
 func (t *Transport) CloseIdleConnections() {
 	(&http.Client{Transport: t.Base}).CloseIdleConnections()
 }
@@ -137,13 +140,13 @@ func (t *Transport) sendWithRetries(req *http.Request, body []byte) (*http.Respo
 	}
 }
 
-// waitBeforeRetry waits before a retry. It returns false if the wait is too long or ctx ends.
+// waitBeforeRetry waits before a retry. It returns false if the wait is too long or ctx is done.
 func (t *Transport) waitBeforeRetry(ctx context.Context, retryAfter, jitter time.Duration) bool {
 	deadline, limited := ctx.Deadline()
 	if retryAfter > t.MaxRetryAfter || limited && retryAfter > time.Until(deadline) {
 		return false
 	}
-	// The jitter comes on top, or all clients that got the same Retry-After would return together.
+	// Add jitter to Retry-After so that clients that received the same value do not all retry at once.
 	return backoff.Sleep(ctx, retryAfter+jitter)
 }
 
@@ -151,11 +154,12 @@ func (t *Transport) waitBeforeRetry(ctx context.Context, retryAfter, jitter time
 // Every [UnknownError] wraps it.
 var ErrUnknown = errors.New("retryhttp: the outcome is unknown")
 
-// An UnknownError says that a request's outcome is unknown, and how its last attempt ended.
+// An UnknownError reports that a request's outcome is unknown, and describes the result of the last attempt.
 type UnknownError struct {
-	// Response is nil if the last attempt got none. Its Body holds at most 1 MiB and needs no closing.
+	// Response is the response to the last attempt, or nil if there was none. Its Body holds at most 1 MiB and does not
+	// need to be closed.
 	Response *http.Response
-	// Err is the cause: a network error, the end of the context, or the response's status.
+	// Err is the underlying cause: a network error, a context error, or an error describing the response status.
 	Err error
 }
 
