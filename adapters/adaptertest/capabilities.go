@@ -10,13 +10,13 @@ import (
 func capabilityCases() []contractCase {
 	return []contractCase{
 		{
-			"max redelivery", "MaxRedeliveryAge is how long after its sending a message can still come back",
+			"max redelivery", "MaxRedeliveryAge is the maximum age at which a message can be redelivered",
 			testMaxRedeliveryAge,
 		},
-		{"check", "Check finds nothing wrong with a queue that works, and takes no message", testCheckConsumesNothing},
+		{"check", "Check succeeds on a healthy queue and does not consume any messages", testCheckConsumesNothing},
 		{"last poll", "LastPoll is when the broker last responded, even with no message", testLastPoll},
-		{"window", "a recommended Window is positive, and needs no broker", testDefaultDedupeWindow},
-		{"abandon", "a message that was abandoned is not lost", testAbandonLosesNothing},
+		{"window", "the recommended Window is positive and is known without a broker call", testDefaultDedupeWindow},
+		{"abandon", "an abandoned message is not lost", testAbandonLosesNothing},
 	}
 }
 
@@ -60,7 +60,7 @@ func testLastPoll(t *caseRunner) {
 	w.ack(w.receiveOne())
 	respondedAt := p.LastPoll()
 	if respondedAt.Before(before) || respondedAt.After(time.Now()) {
-		t.Errorf("got %v, want a time since %v, when the broker responded", respondedAt, before)
+		t.Errorf("got LastPoll %v after a receive, want a time between %v and now", respondedAt, before)
 	}
 	idle := t.harness.maxPollTime()
 	if idle <= 0 {
@@ -69,14 +69,14 @@ func testLastPoll(t *caseRunner) {
 	before = time.Now()
 	w.wantNoMessageFor(idle + callTimeout)
 	if got := p.LastPoll(); !got.After(before) {
-		t.Errorf("got %v after the queue was empty since %v, want LastPoll to advance: "+
-			"an idle queue would look like a broker that does not respond", got, before)
+		t.Errorf("got LastPoll %v after polling an empty queue, want later than %v; "+
+			"otherwise an idle queue looks like an unresponsive broker", got, before)
 	}
 }
 
 func testDefaultDedupeWindow(t *caseRunner) {
 	got := t.newWorker().Describe().Window
-	t.skipUnless(got != 0, "the source recommends no window")
+	t.skipUnless(got != 0, "the source does not recommend a Window")
 	if got < 0 {
 		t.Errorf("got %v, want a positive window", got)
 	}

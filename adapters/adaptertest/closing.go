@@ -13,11 +13,11 @@ func closeCases() []contractCase {
 	return []contractCase{
 		{
 			"close loses nothing",
-			"after Close, other workers get the held messages at once, but not the acked ones",
+			"Close immediately releases unacked messages to other workers, and acked messages are not redelivered",
 			testCloseLosesNothing,
 		},
-		{"close leaves others", "close takes nothing from other workers", testCloseSparesOtherWorkers},
-		{"close twice", "a second close does no harm", testCloseTwice},
+		{"close leaves others", "Close does not affect messages held by other workers", testCloseSparesOtherWorkers},
+		{"close twice", "calling Close twice is harmless", testCloseTwice},
 		{"closed", "Receive on a closed source returns an error", testReceiveAfterClose},
 	}
 }
@@ -38,7 +38,7 @@ func testCloseLosesNothing(t *caseRunner) {
 	t.wantMinElapsed(before, 0)
 	for _, id := range sent {
 		if want := id != msgs[0].ID; seen[id] != want {
-			t.Errorf("message %s came back: %v, want %v", id, seen[id], want)
+			t.Errorf("message %s: redelivered = %v, want %v", id, seen[id], want)
 		}
 	}
 	other.wantNoMessageFor(t.harness.VisibilityTimeout + t.harness.Resolution)
@@ -67,7 +67,7 @@ func testReceiveAfterClose(t *caseRunner) {
 	t.send("body")
 	msgs, err := w.receive(t.ctx, 1, callTimeout)
 	if err == nil || errors.Is(err, context.DeadlineExceeded) { // Receive must not block on a closed source.
-		t.Errorf("got %v, %v from a closed source, want an error that says so", messageIDs(msgs), err)
+		t.Errorf("got %v, %v from a closed source, want an immediate error", messageIDs(msgs), err)
 	}
 	other := t.newWorker()
 	other.ack(other.receiveOne())
@@ -75,7 +75,7 @@ func testReceiveAfterClose(t *caseRunner) {
 
 func shutdownCases() []contractCase {
 	return []contractCase{
-		{"close in receive", "Close promptly ends a waiting Receive", testCloseEndsReceive},
+		{"close in receive", "Close promptly unblocks a pending Receive", testCloseEndsReceive},
 		{
 			"close and arrivals",
 			"messages that arrive during Close reach other workers within seconds",
@@ -83,7 +83,7 @@ func shutdownCases() []contractCase {
 		},
 		{
 			"close in a hurry",
-			"Close returns soon after its context ended, and held messages return within the visibility timeout",
+			"a canceled Close returns promptly, and held messages are redelivered within the visibility timeout",
 			testCloseHonorsContext,
 		},
 		{
@@ -91,7 +91,7 @@ func shutdownCases() []contractCase {
 			"messages sent to a canceled Receive reach other workers soon after Close",
 			testCloseAfterCancel,
 		},
-		{"no goroutine", "a closed source leaks no goroutine", testNoGoroutineLeak},
+		{"no goroutine", "a closed source does not leak goroutines", testNoGoroutineLeak},
 	}
 }
 
@@ -113,7 +113,7 @@ func (s *sourceUnderTest) awaitReceive(over <-chan receiveResult) receiveResult 
 		}
 		return r
 	case <-time.After(callTimeout):
-		s.t.Fatalf("receive has not returned %v after the source was closed", callTimeout)
+		s.t.Fatalf("receive is still blocked %v after the source was closed", callTimeout)
 	}
 	panic("unreachable")
 }
@@ -187,7 +187,7 @@ func (r *caseRunner) wantRedeliveredSoon(sent []string, since time.Time) {
 		}
 	}
 	if took := time.Since(since); r.harness.FakeTime && took > callTimeout {
-		r.Errorf("another worker got the messages after %v, want %v at most", took, callTimeout)
+		r.Errorf("another worker got the messages after %v, want at most %v", took, callTimeout)
 	}
 	slices.Sort(got)
 	slices.Sort(sent)
@@ -220,5 +220,5 @@ func testNoGoroutineLeak(t *caseRunner) {
 		}
 		sleep(callTimeout / 100)
 	}
-	t.Errorf("%d goroutines still run %v after Close:\n%s", len(left), callTimeout, left[0])
+	t.Errorf("%d goroutines are still running %v after Close:\n%s", len(left), callTimeout, left[0])
 }

@@ -25,7 +25,7 @@ func contentCases() []contractCase {
 		{"many attributes", "all attributes arrive, up to the broker's limit", testManyAttributes},
 		{
 			"no aliases",
-			"changes to the slices of a sender or handler reach neither the queue nor a later delivery",
+			"modifying a message's slices after sending or receiving it does not affect later deliveries",
 			testNoSliceAliasing,
 		},
 	}
@@ -44,7 +44,7 @@ func testTextRoundTrip(t *caseRunner) {
 }
 
 func testBinaryRoundTrip(t *caseRunner) {
-	t.skipUnless(t.harness.BinaryBodies, "the broker's bodies are text")
+	t.skipUnless(t.harness.BinaryBodies, "the broker supports only text bodies")
 	t.wantBodiesRoundTrip(allByteValues(), "\x00\x01\xff\xfe", "not UTF-8: \xc3\x28", "\x1b\x00")
 }
 
@@ -57,7 +57,7 @@ func (r *caseRunner) wantBodiesRoundTrip(bodies ...string) {
 	}
 	for _, m := range w.receiveN(len(bodies)) {
 		if body, ok := want[m.ID]; !ok || string(m.Body) != body {
-			r.Errorf("got body %.80q of %s, want %.80q", m.Body, m.ID, body)
+			r.Errorf("got body %.80q for message %s, want %.80q", m.Body, m.ID, body)
 		}
 		w.ack(m)
 	}
@@ -72,7 +72,7 @@ func allByteValues() string {
 }
 
 func testEmptyBodies(t *caseRunner) {
-	t.skipUnless(t.harness.BinaryBodies, "the broker's bodies are text")
+	t.skipUnless(t.harness.BinaryBodies, "the broker supports only text bodies")
 	w := t.newWorker()
 	for _, body := range [][]byte{nil, {}} {
 		t.sendMessage(queue.Message{Body: body})
@@ -215,13 +215,13 @@ func (r *caseRunner) wantEqualBytes(what string, got, want []byte) {
 	for same < min(len(got), len(want)) && got[same] == want[same] {
 		same++
 	}
-	r.Errorf("got %d bytes as %s, the first %d as they were sent, want all %d", len(got), what, same, len(want))
+	r.Errorf("got %d bytes for %s, differing at offset %d; want the %d bytes sent", len(got), what, same, len(want))
 }
 
 func messageMetadataCases() []contractCase {
 	return []contractCase{
-		{"same message", "a message keeps its id, group, time and contents over redelivery", testRedeliveryUnchanged},
-		{"receives", "Receives counts the deliveries of a message, or is always 0", testReceiveCount},
+		{"same message", "redelivery preserves a message's ID, group, SentAt and contents", testRedeliveryUnchanged},
+		{"receives", "ReceiveCount counts the deliveries of a message, or is always 0", testReceiveCount},
 		{"sent at", "SentAt is when the message was sent, or is always zero", testSentAt},
 	}
 }
@@ -246,11 +246,11 @@ func testRedeliveryUnchanged(t *caseRunner) {
 		t.Errorf("got ids %q and %q, want %q twice", first.ID, second.ID, id)
 	}
 	if first.Group != second.Group || !first.SentAt.Equal(second.SentAt) {
-		t.Errorf("got group %q and time %v, then %q and %v, want the same again",
+		t.Errorf("got group %q and time %v, then %q and %v, want them unchanged on redelivery",
 			first.Group, first.SentAt, second.Group, second.SentAt)
 	}
 	if string(second.Body) != "body" {
-		t.Errorf("got body %q the second time", second.Body)
+		t.Errorf("got body %q on redelivery, want the original body", second.Body)
 	}
 	t.wantSameAttributes(second.Attributes, attrs)
 	other.ack(second)
@@ -262,7 +262,7 @@ func testReceiveCount(t *caseRunner) {
 	for i := range 4 {
 		m := w.receiveOne()
 		if want := i + 1; m.ReceiveCount != want && m.ReceiveCount != 0 {
-			t.Errorf("got %d receives at delivery %d", m.ReceiveCount, want)
+			t.Errorf("got ReceiveCount %d on delivery %d", m.ReceiveCount, want)
 		}
 		if i < 3 {
 			w.nack(m, 0)
@@ -289,10 +289,10 @@ func testSentAt(t *caseRunner) {
 	sleep(time.Second + 2*t.harness.Resolution)
 	m := w.receiveOne()
 	if m.SentAt.IsZero() {
-		t.Skipf("the broker does not say when a message was sent")
+		t.Skipf("the broker does not report when a message was sent")
 	}
 	if m.SentAt.Before(before.Add(-t.clockTolerance())) || m.SentAt.After(after.Add(t.clockTolerance())) {
-		t.Errorf("got sent at %v, want between %v and %v", m.SentAt, before, after)
+		t.Errorf("got SentAt %v, want between %v and %v", m.SentAt, before, after)
 	}
 	w.ack(m)
 }

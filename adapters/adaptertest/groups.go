@@ -11,21 +11,21 @@ import (
 // The head of a group is its oldest unacked message.
 func groupCases() []contractCase {
 	return []contractCase{
-		{"group order", "messages of a group come in the order of sending, and name their group", testGroupOrder},
+		{"group order", "messages in a group arrive in the order they were sent, with Group set", testGroupOrder},
 		{
 			"group waits",
-			"no message of a group arrives while its head is hidden, and the redelivered head comes first",
+			"a group is blocked while its oldest message is hidden, and that message is redelivered first",
 			testHeldMessageBlocksGroup,
 		},
-		{"group nacked", "nacks of a group's messages, head first, keep its order", testGroupNacked},
-		{"group next", "a group's next message arrives once its head is done", testAckUnblocksGroup},
-		{"group crash", "a dead worker's messages return in order, before the rest of their group", testGroupCrash},
-		{"groups apart", "groups do not wait for each other", testGroupsIndependent},
+		{"group nacked", "nacking a group's messages from oldest to newest preserves their order", testGroupNacked},
+		{"group next", "a group's next message arrives once the previous one is acked", testAckUnblocksGroup},
+		{"group crash", "after a crash, held messages are redelivered first and in group order", testGroupCrash},
+		{"groups apart", "groups do not block each other", testGroupsIndependent},
 	}
 }
 
 func (r *caseRunner) skipUnlessGroups() {
-	r.skipUnless(r.harness.OrderedGroups, "the queue has no groups")
+	r.skipUnless(r.harness.OrderedGroups, "the queue does not support ordered groups")
 }
 
 // wantMessageGroup checks that msgs belong to group. A message redelivered without its group could be processed out of
@@ -36,7 +36,7 @@ func (r *caseRunner) wantMessageGroup(group string, msgs ...*queue.Message) {
 	}
 	for _, m := range msgs {
 		if m.Group != group {
-			r.Errorf("got group %q of %s, want %q", m.Group, m.ID, group)
+			r.Errorf("got group %q for message %s, want %q", m.Group, m.ID, group)
 		}
 	}
 }
@@ -93,7 +93,7 @@ func testGroupNacked(t *caseRunner) {
 	// Call Receive only once, because a source may withhold the rest of a group until the head is settled.
 	msgs, err := w.receive(t.ctx, len(sent), brokerDelayTolerance)
 	if got := messageIDs(msgs); err != nil || !slices.Equal(got, sent[:len(got)]) {
-		t.Fatalf("got %v and %v, want the first of %v", got, err, sent)
+		t.Fatalf("got %v and %v, want a prefix of %v", got, err, sent)
 	}
 	before := time.Now()
 	delay := 2 * time.Second // only the head is delayed
@@ -146,7 +146,7 @@ func testGroupCrash(t *caseRunner) {
 	sent := t.sendToGroup("g", 8)
 	msgs, err := w.receive(t.ctx, 6, brokerDelayTolerance) // only one Receive, as in testGroupNacked
 	if got := messageIDs(msgs); err != nil || !slices.Equal(got, sent[:len(got)]) {
-		t.Fatalf("got %v and %v, want the first of %v", got, err, sent)
+		t.Fatalf("got %v and %v, want a prefix of %v", got, err, sent)
 	}
 	w.ack(msgs[0])
 	w.crash()
@@ -174,7 +174,7 @@ func testGroupsIndependent(t *caseRunner) {
 	for _, id := range sent[free] {
 		m := other.receiveOne()
 		if m.ID != id {
-			t.Fatalf("got %s while the head %s of another group is held, want %s, which waits for nothing",
+			t.Fatalf("got %s while %s is held, want %s from the other group, which should not be blocked",
 				m.ID, head.ID, id)
 		}
 		other.ack(m)

@@ -20,11 +20,11 @@ func cancellationCases() []contractCase {
 	return []contractCase{
 		{
 			"canceled calls",
-			"every call returns soon after its context ended, and its message is not lost",
+			"every call returns promptly when its context is canceled, without losing the message",
 			testCanceledCalls,
 		},
 		{
-			"canceled metadata calls", "Check and MaxRedeliveryAge return soon after their context ended",
+			"canceled metadata calls", "Check and MaxRedeliveryAge return promptly when their context is canceled",
 			testCanceledMetadataCalls,
 		},
 	}
@@ -41,7 +41,7 @@ func testCanceledCalls(t *caseRunner) {
 		_ = w.callWithCanceledContext("extend", msgs[2], w.Extend)
 	}
 	_ = w.callWithCanceledContext("abandon", msgs[3], w.Abandon)
-	copied := errors.New("there are no dead letters")
+	copied := errors.New("the source has no dead-letter queue")
 	if t.queue.DeadLetters != nil {
 		copied = w.callWithCanceledContext("dead letter", msgs[4], func(ctx context.Context, m *queue.Message) error {
 			return w.DeadLetter(ctx, m, queue.Settlement{Reason: deadletter.Permanent})
@@ -124,13 +124,13 @@ func crashCases() []contractCase {
 	return []contractCase{
 		{
 			"crash",
-			"after a crash exactly the unacked messages come back, whatever the order of the acks",
+			"after a crash, exactly the unacked messages are redelivered, regardless of ack order",
 			testCrashLosesNothing,
 		},
 		{"crash with acks", "a successful ack survives an immediate crash", testCrashAfterAcks},
 		{
 			"crash in receive",
-			"if a process dies in Receive, others get its messages within the visibility timeout",
+			"if a process dies in Receive, other workers get its messages within the visibility timeout",
 			testCrashInReceive,
 		},
 	}
@@ -169,11 +169,11 @@ func testCrashLosesNothing(t *caseRunner) {
 	for _, id := range sent {
 		switch {
 		case unacked[id] && back[id] == 0:
-			t.Errorf("%s is lost: it was not acked when the process died, and did not come back", id)
+			t.Errorf("message %s was lost: it was unacked at the time of the crash and was not redelivered", id)
 		case !unacked[id] && back[id] > 0 && !t.harness.OffsetBased:
-			t.Errorf("%s came back, although it was acked", id)
+			t.Errorf("message %s was redelivered even though it was acked", id)
 		case back[id] > 1:
-			t.Errorf("%s came back %d times at once", id, back[id])
+			t.Errorf("message %s was redelivered %d times, want at most once", id, back[id])
 		}
 	}
 }
@@ -197,7 +197,7 @@ func (s *sourceUnderTest) drainRedelivered(expected int) (ids []string) {
 }
 
 func testCrashAfterAcks(t *caseRunner) {
-	t.skipUnless(!t.harness.OffsetBased, "acks are committed later")
+	t.skipUnless(!t.harness.OffsetBased, "the source commits acks asynchronously")
 	w := t.newWorker()
 	w.ack(w.sendAndReceive(3)...)
 	w.crash()
@@ -224,7 +224,7 @@ func testCrashInReceive(t *caseRunner) {
 	}
 	for _, id := range sent {
 		if !back[id] {
-			t.Errorf("%s is lost: it arrived as the process died", id)
+			t.Errorf("message %s, which was sent just before the crash, was lost", id)
 		}
 	}
 	<-over

@@ -10,14 +10,14 @@ import (
 
 func receiveCases() []contractCase {
 	return []contractCase{
-		{"limit", "Receive returns one to limit messages, and never none without an error", testReceiveLimit},
+		{"limit", "Receive returns either an error or between 1 and limit messages", testReceiveLimit},
 		{"limit of none", "a limit of zero does not mean unlimited", testReceiveLimitZero},
 		{"waits", "Receive waits until there is a message", testReceiveBlocks},
 		{
-			"context", "Receive ends soon after its context with that context's error, and loses nothing",
+			"context", "a canceled Receive promptly returns the context's error and does not lose messages",
 			testReceiveHonorsContext,
 		},
-		{"ended context", "Receive with a canceled context takes no message", testReceiveAlreadyCanceled},
+		{"ended context", "Receive with a canceled context does not consume a message", testReceiveAlreadyCanceled},
 		{"held once", "a message that is held is not delivered a second time", testHeldNotRedelivered},
 		{
 			"held at home", "a message that is held is not delivered again by the same source",
@@ -86,7 +86,7 @@ func testReceiveHonorsContext(t *caseRunner) {
 			t.Errorf("got messages %v and %v, want context.Canceled", messageIDs(r.msgs), r.err)
 		}
 	case <-time.After(callTimeout):
-		t.Fatalf("receive has not returned %v after its context ended", callTimeout)
+		t.Fatalf("receive is still blocked %v after its context was canceled", callTimeout)
 	}
 	t.send("body")
 	sleep(time.Second / 10) // If a poll is still running, give it time to pick up the message.
@@ -167,16 +167,16 @@ func testHeldNotRedeliveredToSelf(t *caseRunner) {
 
 func visibilityCases() []contractCase {
 	return []contractCase{
-		{"unacked", "an unsettled message returns to any worker after its visibility timeout", testUnackedRedelivered},
-		{"nack delay", "a nacked message comes after its delay", testNackDelay},
+		{"unacked", "an unsettled message is redelivered after its visibility timeout", testUnackedRedelivered},
+		{"nack delay", "a nacked message is redelivered after its delay", testNackDelay},
 		{"nack fraction", "the delay of a nack is rounded up, never down", testNackDelayRoundsUp},
-		{"nack none", "a nack without delay brings the message at once", testNackZeroDelay},
-		{"nack negative", "a negative delay counts as none", testNackNegativeDelay},
+		{"nack none", "a message nacked with no delay is redelivered immediately", testNackZeroDelay},
+		{"nack negative", "a negative delay is treated as zero", testNackNegativeDelay},
 		{"nack long", "a delay may exceed the visibility timeout", testNackLongDelay},
 		{"due first", "nacked messages return in the order in which they are due", testEarliestDueRedeliveredFirst},
-		{"nack wakes", "a nack wakes a worker that waits", testNackWakesReceive},
+		{"nack wakes", "a nack wakes a worker that is blocked in Receive", testNackWakesReceive},
 		{"extend", "Extend hides a message for another visibility timeout", testExtendKeepsInvisible},
-		{"visibility", "VisibilityTimeout says for how long a message stays hidden", testVisibilityTimeout},
+		{"visibility", "VisibilityTimeout reports how long a message stays hidden", testVisibilityTimeout},
 	}
 }
 
@@ -282,7 +282,7 @@ func testVisibilityTimeout(t *caseRunner) {
 	t.send("body")
 	m := w.receiveOne()
 	if got := w.Describe().VisibilityTimeout; got != t.harness.VisibilityTimeout {
-		t.Errorf("got visibility %v, want %v", got, t.harness.VisibilityTimeout)
+		t.Errorf("got VisibilityTimeout %v, want %v", got, t.harness.VisibilityTimeout)
 	}
 	w.ack(m)
 }

@@ -59,7 +59,7 @@ func runCase(t *testing.T, p contractCase, harness *Harness) {
 		ask(t)
 	}
 	if len(o.problems) > 0 {
-		t.Skipf("known: %s\n\t%s", harness.KnownFailures[p.Name].Reason, strings.Join(o.problems, "\n\t"))
+		t.Skipf("known failure: %s\n\t%s", harness.KnownFailures[p.Name].Reason, strings.Join(o.problems, "\n\t"))
 	}
 	if o.skipReason != "" {
 		t.Skip(o.skipReason)
@@ -71,12 +71,12 @@ func (c contractCase) compareWithKnownFailures(o caseResult, harness *Harness) e
 	known, isKnown := harness.KnownFailures[c.Name]
 	switch {
 	case o.skipReason != "" && isKnown:
-		const stale = "the harness says that it is broken (%s), but it is skipped: %s; remove it from KnownFailures"
+		const stale = "the case is listed as a known failure (%s) but was skipped: %s; remove it from KnownFailures"
 		return c.failure(fmt.Sprintf(stale, known.Reason, o.skipReason))
 	case len(o.problems) > 0 && !isKnown:
 		return c.failure(o.problems...)
 	case len(o.problems) == 0 && isKnown && !known.Flaky:
-		const passed = "unexpected pass: the harness says that it is broken (%s); remove it from KnownFailures"
+		const passed = "unexpected pass: the case is listed as a known failure (%s); remove it from KnownFailures"
 		return c.failure(fmt.Sprintf(passed, known.Reason))
 	}
 	return nil
@@ -107,7 +107,7 @@ func allCases() []contractCase {
 
 // failure returns an error with the case's description, followed by one problem per line.
 func (c contractCase) failure(problems ...string) error {
-	return fmt.Errorf("%s: sources promise: %s\n\t%s", c.Name, c.Description, strings.Join(problems, "\n\t"))
+	return fmt.Errorf("%s: guarantee: %s\n\t%s", c.Name, c.Description, strings.Join(problems, "\n\t"))
 }
 
 // A Harness creates queues for the suite and describes the capabilities of the source and broker under test.
@@ -192,10 +192,10 @@ type DeadLetter struct {
 
 func (h *Harness) validate() error {
 	var p configcheck.Problems
-	p.AddIf(h.New == nil, "New is nil: give it a function that makes an empty queue")
-	p.AddIf(h.VisibilityTimeout < time.Second, "VisibilityTimeout is %v; the checks need a second at least",
+	p.AddIf(h.New == nil, "New is nil: set it to a function that creates an empty queue")
+	p.AddIf(h.VisibilityTimeout < time.Second, "VisibilityTimeout is %v; it must be at least one second",
 		h.VisibilityTimeout)
-	p.AddIf(h.Resolution <= 0, "Resolution is %v; name the unit in which the broker counts delays", h.Resolution)
+	p.AddIf(h.Resolution <= 0, "Resolution is %v; set it to the granularity of the broker's delays", h.Resolution)
 	p.AddIf(h.MaxAttributes < 0 || h.MaxBodyBytes < 0 || h.MaxAttributeBytes < 0,
 		"MaxAttributes, MaxBodyBytes and MaxAttributeBytes are %d, %d and %d; "+
 			"they must be positive (0 means the default)",
@@ -204,10 +204,10 @@ func (h *Harness) validate() error {
 	for name, k := range h.KnownFailures {
 		p.AddIf(!slices.ContainsFunc(allCases(), func(p contractCase) bool { return p.Name == name }),
 			"KnownFailures lists %q, which is not a test case: use the name of a subtest of Run", name)
-		p.AddIf(k.Reason == "", "it does not say why %q is broken: set Reason", name)
+		p.AddIf(k.Reason == "", "KnownFailures[%q].Reason is empty; explain why the case fails", name)
 	}
 	if err := errors.Join(p...); err != nil {
-		return fmt.Errorf("adaptertest: the harness: %w", err)
+		return fmt.Errorf("adaptertest: invalid harness: %w", err)
 	}
 	return nil
 }

@@ -15,12 +15,12 @@ import (
 // settleCases checks Settle, the method that acks, nacks, dead-letters or abandons a message.
 func settleCases() []contractCase {
 	return []contractCase{
-		{"acked is gone", "an acked message does not come back", testAckedIsGone},
-		{"ack twice", "a second ack of the same delivery does no harm", testAckTwice},
+		{"acked is gone", "an acked message is not redelivered", testAckedIsGone},
+		{"ack twice", "acking the same delivery twice is harmless", testAckTwice},
 		{"many acks", "each concurrent ack applies to its own message", testConcurrentAcks},
 		{"many nacks", "each concurrent nack applies to its own message", testConcurrentNacks},
-		{"one gives up", "a caller that gives up does not fail the others", testCancelSparesOtherCalls},
-		{"beside receive", "Ack, Nack and Extend work while a Receive waits", testSettleDuringReceive},
+		{"one gives up", "canceling one call does not cause concurrent calls to fail", testCancelSparesOtherCalls},
+		{"beside receive", "Ack, Nack and Extend work while Receive is blocked", testSettleDuringReceive},
 		{"foreign", "a message that was not received from this source is rejected", testForeignMessageRejected},
 		{"invalid disposition", "Settle rejects an unknown disposition and keeps the message", testInvalidDisposition},
 	}
@@ -43,7 +43,7 @@ func testAckTwice(t *caseRunner) {
 	}
 	again := other.receiveOne()
 	if again.ID != msgs[1].ID {
-		t.Errorf("got %s, want the one that was not acked, %s", again.ID, msgs[1].ID)
+		t.Errorf("got %s, want the unacked message %s", again.ID, msgs[1].ID)
 	}
 	other.ack(again)
 	w.ack(msgs[0])
@@ -122,7 +122,7 @@ func testCancelSparesOtherCalls(t *caseRunner) {
 		}
 		for _, m := range back {
 			if m.ID != msgs[0].ID {
-				t.Errorf("%s came back, although its own ack succeeded", m.ID)
+				t.Errorf("message %s was redelivered even though its ack succeeded", m.ID)
 			}
 			w.ack(m)
 		}
@@ -159,19 +159,19 @@ func testForeignMessageRejected(t *caseRunner) {
 	id := t.send("body")[0]
 	for _, m := range []*queue.Message{{ID: "nobody"}, {ID: id}, {ID: id, Receipt: 1}, {ID: id, Receipt: "receipt"}} {
 		if err := w.Ack(t.ctx, m); err == nil {
-			t.Errorf("the ack of %s with receipt %v succeeded", m.ID, m.Receipt)
+			t.Errorf("acking %s with invalid receipt %v succeeded, want an error", m.ID, m.Receipt)
 		}
 		if err := w.Nack(t.ctx, m, 0); err == nil {
-			t.Errorf("the nack of %s with receipt %v succeeded", m.ID, m.Receipt)
+			t.Errorf("nacking %s with invalid receipt %v succeeded, want an error", m.ID, m.Receipt)
 		}
 		if w.canExtend() && w.extend(m) == nil {
-			t.Errorf("the extension of %s with receipt %v succeeded", m.ID, m.Receipt)
+			t.Errorf("extending %s with invalid receipt %v succeeded, want an error", m.ID, m.Receipt)
 		}
 		if w.DeadLetter(t.ctx, m, queue.Settlement{Reason: "x"}) == nil {
-			t.Errorf("the dead letter of %s with receipt %v succeeded", m.ID, m.Receipt)
+			t.Errorf("dead-lettering %s with invalid receipt %v succeeded, want an error", m.ID, m.Receipt)
 		}
 		if _, err := w.Settle(t.ctx, m, queue.Settlement{Disposition: queue.Abandoned}); err == nil {
-			t.Errorf("abandoning %s with receipt %v succeeded", m.ID, m.Receipt)
+			t.Errorf("abandoning %s with invalid receipt %v succeeded, want an error", m.ID, m.Receipt)
 		}
 	}
 	w.ack(w.receiveOne())
@@ -182,7 +182,7 @@ func testInvalidDisposition(t *caseRunner) {
 	m := w.sendAndReceive(1)[0]
 	for _, d := range []queue.Disposition{0, queue.Abandoned + 1} {
 		if _, err := w.Settle(t.ctx, m, queue.Settlement{Disposition: d}); err == nil {
-			t.Errorf("Settle accepted the disposition %d", d)
+			t.Errorf("Settle accepted the invalid disposition %d", d)
 		}
 	}
 	w.nack(m, 0)
@@ -195,20 +195,20 @@ func notHeldCases() []contractCase {
 	return []contractCase{
 		{
 			"taken away",
-			"once another worker has the message, the old delivery is not held and cannot disturb that worker",
+			"once another worker has the message, the stale delivery is no longer held and cannot affect that worker",
 			testStaleDeliveryNotHeld,
 		},
 		{
 			"acked not held",
-			"a delivery that was acked is not held, and a nack of it brings nothing back",
+			"an acked message is no longer held, and nacking it does not cause a redelivery",
 			testAckedIsNotHeld,
 		},
 		{
 			"nacked not held",
-			"a delivery that was nacked is not held: a second nack and an ack of it change nothing",
+			"a nacked message is no longer held, so a later ack or nack has no effect",
 			testNackedIsNotHeld,
 		},
-		{"revoked", "Revoked is closed soon after the broker took a message back", testRevocationIsSignaled},
+		{"revoked", "Revoked is closed soon after the broker revokes a message", testRevocationIsSignaled},
 	}
 }
 
@@ -272,28 +272,28 @@ func testNackedIsNotHeld(t *caseRunner) {
 }
 
 func testRevocationIsSignaled(t *caseRunner) {
-	t.skipUnless(t.queue.Revoke != nil, "the harness cannot revoke")
+	t.skipUnless(t.queue.Revoke != nil, "the harness cannot revoke messages")
 	w := t.newWorker()
 	id := t.send("body")[0]
 	m := w.receiveOne()
 	if m.Revoked == nil {
-		t.Fatalf("Revoked is nil, although the broker can take messages back")
+		t.Fatalf("Revoked is nil even though the broker can revoke messages")
 	}
 	select {
 	case <-m.Revoked:
-		t.Fatalf("Revoked is closed although the message is held")
+		t.Fatalf("Revoked is closed even though the message is still held")
 	default:
 	}
 	if err := t.queue.Revoke(t.ctx, m); err != nil {
-		t.Fatalf("the harness cannot revoke: %v", err)
+		t.Fatalf("the harness failed to revoke the message: %v", err)
 	}
 	select {
 	case <-m.Revoked:
 	case <-time.After(callTimeout):
-		t.Fatalf("Revoked is not closed %v after the broker took the message back", callTimeout)
+		t.Fatalf("Revoked is still open %v after the broker revoked the message", callTimeout)
 	}
 	if again := w.receiveOne(); again.ID != id {
-		t.Errorf("got %s, want %s, which was taken back", again.ID, id)
+		t.Errorf("got %s, want %s, which was revoked", again.ID, id)
 	} else {
 		w.ack(again)
 	}
@@ -303,12 +303,12 @@ func deadLetterCases() []contractCase {
 	return []contractCase{
 		{
 			"dead letter",
-			"a dead letter holds the body, the attributes, the reason and the identity, and the original is removed",
+			"dead-lettering preserves the body, attributes, reason and identity, and removes the original message",
 			testDeadLetter,
 		},
 		{
 			"dead letter fails",
-			"a message stays if it cannot be copied to the dead letters, and the error says so",
+			"if a message cannot be copied to the dead-letter queue, Settle returns an error and keeps the message",
 			testDeadLetterFails,
 		},
 	}
@@ -335,7 +335,7 @@ func testDeadLetter(t *caseRunner) {
 	}
 	dead := t.listDeadLetters()
 	if len(dead) != 1 {
-		t.Fatalf("got %d dead letters, want the one message", len(dead))
+		t.Fatalf("got %d dead letters, want 1", len(dead))
 	}
 	dead[0].Settlement.Disposition = 0 // A dead letter is not required to record its disposition.
 	if got := dead[0]; string(got.Message.Body) != "ключ 鍵" || !reflect.DeepEqual(got.Settlement, settlement) {
@@ -357,21 +357,21 @@ func (r *caseRunner) listDeadLetters() []DeadLetter {
 
 func testDeadLetterFails(t *caseRunner) {
 	w := t.newDeadLetterWorker()
-	t.skipUnless(t.queue.BreakDeadLetterQueue != nil, "the harness cannot make a copy fail")
+	t.skipUnless(t.queue.BreakDeadLetterQueue != nil, "the harness has no BreakDeadLetterQueue")
 	id := t.send("body")[0]
 	m := w.receiveOne()
 	if err := t.queue.BreakDeadLetterQueue(t.ctx); err != nil {
-		t.Fatalf("the harness cannot make a copy fail: %v", err)
+		t.Fatalf("BreakDeadLetterQueue: %v", err)
 	}
 	err := w.callWithTimeout("dead letter", func(ctx context.Context) error {
 		return w.DeadLetter(ctx, m, queue.Settlement{Reason: deadletter.MalformedBody})
 	})
 	if err == nil {
-		t.Errorf("dead-lettering returned nil, although the copy failed")
+		t.Errorf("dead-lettering returned nil even though the dead-letter queue rejects all writes")
 	}
 	w.nack(m, 0)
 	if again := w.receiveOne(); again.ID != id || string(again.Body) != "body" {
-		t.Errorf("got %s with %q, want %s, which was not copied", again.ID, again.Body, id)
+		t.Errorf("got %s with %q, want %s, which could not be dead-lettered", again.ID, again.Body, id)
 	} else {
 		w.ack(again)
 	}

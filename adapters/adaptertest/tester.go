@@ -40,7 +40,7 @@ func (c contractCase) run(ctx context.Context, harness *Harness) caseResult {
 	t.inGoroutine(func() {
 		q, err := harness.New(ctx)
 		if err != nil || q == nil || q.Open == nil || q.Send == nil {
-			t.Fatalf("the harness's queue: got %+v, %v, want one with Open and Send", q, err)
+			t.Fatalf("Harness.New returned %+v, %v; want a queue with Open and Send set", q, err)
 		}
 		t.queue = q
 		c.check(t)
@@ -129,7 +129,7 @@ func callWithTimeout[R any](t *caseRunner, what string, d time.Duration, call fu
 	case r := <-done:
 		return r
 	case <-timer.C:
-		t.Fatalf("%s has not returned after %v", what, d)
+		t.Fatalf("%s did not return within %v", what, d)
 	}
 	panic("unreachable")
 }

@@ -43,7 +43,7 @@ func (r *caseRunner) newWorkerPair() (w, other *sourceUnderTest) {
 // newCompetingWorkers returns two workers, or skips the test case if they cannot compete for messages.
 func (r *caseRunner) newCompetingWorkers() (w, other *sourceUnderTest) {
 	w, other = r.newWorkerPair()
-	r.skipUnless(w != other, "the source has no visibility timeout: its workers do not compete for single messages")
+	r.skipUnless(w != other, "the source has no visibility timeout, so workers do not compete for individual messages")
 	return w, other
 }
 

@@ -36,7 +36,7 @@ func outcomePendingProblem(wait time.Duration) *problemResponse {
 }
 
 func handlerFailedProblem(wait time.Duration) *problemResponse {
-	return retryableProblem(http.StatusInternalServerError, "handler_failed", "The server failed.", wait)
+	return retryableProblem(http.StatusInternalServerError, "handler_failed", "An internal error occurred.", wait)
 }
 
 // retryRequestedProblem returns the response for a transient failure in a WebhookConfig callback. The code must not be
@@ -44,7 +44,7 @@ func handlerFailedProblem(wait time.Duration) *problemResponse {
 func retryRequestedProblem(err error) *problemResponse {
 	wait, _ := engine.RetryDelayOf(err)
 	p := handlerFailedProblem(wait)
-	p.logAdvice = "a function of Config.Webhook asked for a retry"
+	p.logAdvice = "a Config.Webhook callback returned a retryable error"
 	return p
 }
 
@@ -69,7 +69,7 @@ func badBodyProblem(err error) *problemResponse {
 			fmt.Sprintf("Send at most %d bytes.", e.Limit))
 	}
 	if _, ok := errors.AsType[net.Error](err); ok || errors.Is(err, io.ErrUnexpectedEOF) {
-		return retryableProblem(http.StatusRequestTimeout, "body_incomplete", "The body did not arrive in full.", 0)
+		return retryableProblem(http.StatusRequestTimeout, "body_incomplete", "The request body is incomplete.", 0)
 	}
 	if e, ok := errors.AsType[*engine.Error](err); ok {
 		err = e.Err // Unwrap the error to avoid exposing the tenant and operation name to the client.

@@ -67,8 +67,8 @@ func closeTimeout(ctx context.Context) time.Duration {
 func (s *Source) closeWithin(ctx context.Context, limit time.Duration) {
 	defer close(s.closeDone)
 	if !runWithTimeout(limit, func() { s.shutDown(ctx, limit) }) {
-		s.cfg.Logger.WarnContext(ctx, "the broker did not respond while the source closed; "+
-			"finished messages may come again as duplicates", "group", s.cfg.Group)
+		s.cfg.Logger.WarnContext(ctx, "the broker did not respond while the source was closing; "+
+			"finished messages may be redelivered as duplicates", "group", s.cfg.Group)
 	}
 }
 

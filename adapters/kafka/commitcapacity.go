@@ -72,8 +72,8 @@ func (s *Source) checkCommitMetadataCapacity(now time.Time) {
 		}
 		if p.metadataUsage >= metadataSoftLimit && now.Sub(p.fullLoggedAt) >= s.stallAfter {
 			p.fullLoggedAt = now
-			s.cfg.Logger.Warn("a partition waits: its commit cannot list more dead letters and retries "+
-				"between its unfinished records; fix what the oldest records wait for",
+			s.cfg.Logger.Warn("a partition is blocked: its commit metadata has no room to track more dead letters "+
+				"and retries; fix whatever is preventing its oldest records from finishing",
 				"topic", p.topic, "partition", p.partition, "offset", p.status().Position,
 				"open", p.tracker.UnfinishedCount(), "overflow", p.metadataUsage >= 1)
 		}

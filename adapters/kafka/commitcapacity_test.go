@@ -179,7 +179,7 @@ func TestPartitionWaitsWhileItsCommitIsFullOfCopies(t *testing.T) {
 				settleAll(t, s, how)
 				closeAfterLongDrain(t, s)
 			}
-			if len(copies) == records/each || !strings.Contains(log.String(), "a partition waits") {
+			if len(copies) == records/each || !strings.Contains(log.String(), "a partition is blocked") {
 				t.Errorf("got %d copies and the log %q, want a partition that waits and says so", len(copies), &log)
 			}
 			s := x.kafka.source()

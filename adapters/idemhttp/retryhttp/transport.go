@@ -89,7 +89,7 @@ func checkRedirect(req *http.Request) error {
 		change = "turns the " + from.Method + " into a " + req.Method
 	case from.URL.Scheme != req.URL.Scheme || !strings.EqualFold(from.URL.Host, req.URL.Host):
 		// A different server would not recognize the key, and would receive the credentials that Base adds.
-		change = "leads to another scheme or host"
+		change = "redirects to a different scheme or host"
 	default:
 		return nil
 	}
