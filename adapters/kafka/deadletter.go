@@ -14,12 +14,12 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// deadLetter copies a record to the dead-letter topic, and then marks it as done. If the copy is too large, it writes a
-// stub instead: a dead letter without the value, whose headers say where the original is.
+// deadLetter copies a record to the dead-letter topic and then marks it as done. If the copy is too large, it writes a
+// stub instead: a dead letter that omits the value and whose headers point to the original record.
 func (s *Source) deadLetter(
 	ctx context.Context, r *recordDelivery, m *queue.Message, settlement queue.Settlement,
 ) error {
-	if err := s.checkStillHeld(r); err != nil { // its next owner finds the same record and makes the copy
+	if err := s.checkStillHeld(r); err != nil { // The partition's next owner will dead-letter the record.
 		return fmt.Errorf("kafka: dead-letter message %s: %w", m.ID, err)
 	}
 	dead := s.copyWithOriginHeaders(r, s.cfg.DeadLetter)
@@ -52,7 +52,8 @@ func appendDeadLetterHeaders(all []kgo.RecordHeader, settlement queue.Settlement
 	return all
 }
 
-// deadLetterStub is a dead letter without the value. It names the record's real location, whatever its headers claim.
+// deadLetterStub builds a dead letter that omits the record's value. The stub points to the record's actual location,
+// ignoring any location in the record's headers.
 func (s *Source) deadLetterStub(
 	r *recordDelivery, settlement queue.Settlement, key []byte, headers []kgo.RecordHeader,
 ) *kgo.Record {
@@ -75,8 +76,8 @@ func (s *Source) checkStillHeld(r *recordDelivery) error {
 	return nil
 }
 
-// markForwardedRecordDone finishes a record that has a copy.
-// If its partition was revoked meanwhile, the next owner may copy it again.
+// markForwardedRecordDone marks a record as done after it has been copied to another topic. If its partition was
+// revoked in the meantime, the next owner may copy it again.
 func (s *Source) markForwardedRecordDone(r *recordDelivery) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -86,7 +87,8 @@ func (s *Source) markForwardedRecordDone(r *recordDelivery) {
 	}
 }
 
-// copyWithOriginHeaders returns the producer's original record, plus headers that name its origin.
+// copyWithOriginHeaders returns a copy of the producer's original record, addressed to topic, with added headers that
+// identify where it came from.
 func (s *Source) copyWithOriginHeaders(r *recordDelivery, topic string) *kgo.Record {
 	c := &kgo.Record{Topic: topic, Key: r.key, Value: r.value, Headers: slices.Clone(r.originalHeaders())}
 	source := r.id() // A redriven record keeps its new id in the Retry topic.
@@ -111,26 +113,26 @@ func appendHeader(all []kgo.RecordHeader, name, value string) []kgo.RecordHeader
 	return append(all, kgo.RecordHeader{Key: name, Value: []byte(value)})
 }
 
-// forwardingHeaders holds what the Claimonce- headers say about a record that a worker has forwarded: to the
-// dead-letter topic, to the Retry topic, or back to its own. Any producer can forge them. Handlers never see them.
+// forwardingHeaders holds the parsed Claimonce- headers of a record that was forwarded to the dead-letter topic, to the
+// Retry topic, or back to its original topic. Any producer can forge these headers. They are hidden from handlers.
 type forwardingHeaders struct {
 	dlqmeta.EarlierCopyAttributes
 
 	original []kgo.RecordHeader // the producer's headers
-	source   string             // where the record was, as in refunds/3/1042
+	source   string             // the record's original location, such as refunds/3/1042
 	group    string             // the consumer group that made the copy
-	dueAt    time.Time          // in the Retry topic, the earliest time to run
+	dueAt    time.Time          // earliest time at which a record in the Retry topic may run
 
 	decodeErr error            // why the record must not run: its age is unknown, or its value is missing
-	badHeader kgo.RecordHeader // the header that causes decodeErr
-	batchEnd  int64            // the offset after the unreadable batch that this record stands for, or 0
+	badHeader kgo.RecordHeader // the header that caused decodeErr
+	batchEnd  int64            // for an unreadable batch's placeholder, the offset after the batch; otherwise 0
 }
 
-// parseForwardingHeaders separates our headers from the producer's.
-// It returns nil if there are none of ours, as is usual.
+// parseForwardingHeaders parses the Claimonce- headers and separates them from the producer's headers. It returns nil
+// in the common case that there are none.
 //
-// Without the time of its first sending, a redriven record would look new, and could run again after the store has
-// forgotten its idempotency key.
+// These headers carry the original send time. Without it, a redriven record would look new and could run again after
+// its idempotency key has expired from the store.
 func parseForwardingHeaders(headers []kgo.RecordHeader) *forwardingHeaders {
 	if !slices.ContainsFunc(headers, func(h kgo.RecordHeader) bool { return dlqmeta.IsReservedAttribute(h.Key) }) {
 		return nil
@@ -170,7 +172,8 @@ func (f *forwardingHeaders) parseHeader(h kgo.RecordHeader) {
 var errDeadLetterStub = fmt.Errorf("it is a stub: the value was too large or unreadable; %s says where the record is, "+
 	"as long as that topic keeps it", deadletter.AttributeSource)
 
-// markInvalidTime keeps the record from running, unless something else does already.
+// markInvalidTime records that h holds an invalid timestamp, which prevents the record from running. An earlier
+// decoding error takes precedence.
 func (f *forwardingHeaders) markInvalidTime(h kgo.RecordHeader) {
 	if f.decodeErr != nil {
 		return
@@ -188,9 +191,9 @@ func (c *recordCopy) originalHeaders() []kgo.RecordHeader {
 	return c.headers
 }
 
-// DeadLetterAttributes lets [deadletter.Read] see why a record was dead-lettered. The Claimonce- headers say so, but
-// they are kept out of the message's attributes. A record of the Retry topic is no dead letter: its headers only
-// explain the delay.
+// DeadLetterAttributes returns the Claimonce- headers, which are omitted from the message's attributes, so that
+// [deadletter.Read] can report why the record was dead-lettered. It returns nil for a record in the Retry topic, where
+// the headers only explain the delay.
 func (r *recordDelivery) DeadLetterAttributes() (ours []queue.Attribute) {
 	if r.part.isRetryTopic {
 		return nil
@@ -211,8 +214,8 @@ func (c *recordCopy) sentAt() time.Time {
 	return c.timestamp
 }
 
-// OriginalTopic returns the topic that a dead letter came from, or "" if its headers do not say.
-// The source must consume a dead-letter topic. In any other topic, a producer could have forged the header.
+// OriginalTopic returns the topic that a dead letter came from, or "" if its headers do not record one. Call it only on
+// a source that consumes a dead-letter topic; in any other topic, a producer could have forged the header.
 func (s *Source) OriginalTopic(m *queue.Message) string {
 	r, err := s.deliveryOf("read", m)
 	if err != nil || r.forwarded == nil {
@@ -221,15 +224,17 @@ func (s *Source) OriginalTopic(m *queue.Message) string {
 	return topicOfLocation(r.forwarded.source)
 }
 
-// Redrive sends a dead letter back to topic, and then acks it here. The source must read the dead-letter topic, in a
-// group of its own and with [OrderNone]. Unlike claimonce redrive, it does not look at the operation's state first.
+// Redrive sends a dead letter back to topic and then acks it in the dead-letter topic. The source must consume the
+// dead-letter topic with a dedicated consumer group and [OrderNone]. Unlike the claimonce redrive command, this method
+// does not check the operation's state first.
 //
-// The record gets its original key and headers back, and keeps its age and m.Identity. Redrive rejects a dead letter
-// that came from another topic, because it could run as another operation. If the topic was renamed, pass its former
-// names too.
+// The record is sent with its original key and headers, and it keeps its age and m.Identity. Redrive rejects a dead
+// letter that came from a different topic, because it could run as a different operation. If the topic was renamed,
+// pass its previous names as formerNames.
 //
-// Kafka cannot delete a dead letter, so only the group's commit remembers that it was sent. Redrive fails without
-// sending if that commit is full. Check the error of [Source.Close], which says whether the commit succeeded.
+// Kafka cannot delete a dead letter, so the group's offset commit is the only record that it was redriven. Redrive
+// fails without sending if the commit metadata has no room left. Check the error from [Source.Close] to find out
+// whether the commit succeeded.
 func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, formerNames ...string) error {
 	const what = "redrive"
 	r, err := s.deliveryOf(what, m)

@@ -1,53 +1,57 @@
-// Package kafka lets a consumer read Kafka topics, as a member of a consumer group. Its [Sender] publishes outbox
-// messages.
+// Package kafka lets a consumer read Kafka topics as a member of a consumer group. It also provides a [Sender] that
+// publishes outbox messages.
 //
 //	cfg.Source = kafka.Topic("refunds", kafka.Config{
 //		Brokers: []string{"localhost:9092"}, Group: "refunds", DeadLetter: "refunds.dead",
 //	})
 //
-// Producers send the idempotency key in the header Idempotency-Key. The record's own key only decides its partition and
-// its order. Create the topics yourself: the consumer's startup check names any that are missing. docs/kafka.md is the
-// guide.
+// Producers send the idempotency key in the Idempotency-Key header. The Kafka record key determines only partitioning
+// and ordering. You must create the topics yourself; the consumer's startup check reports any that are missing. See
+// docs/kafka.md for the full guide.
 //
 // This package's API is promised: it changes only as docs/upgrading.md allows.
 //
 // # Order and retries
 //
-// Records with the same Kafka key run one at a time and in order. Different keys run in parallel, even within a
-// partition. A record that waits for a retry stays in memory, and holds up only its own key. Its backoff survives
-// restarts and rebalances, and lasts at most 12 hours. [Config].Order and [Config].Retry offer other choices.
+// Records with the same Kafka key run one at a time and in order. Records with different keys run in parallel, even
+// within a partition. A record that is waiting for a retry stays in memory and blocks only records with the same key.
+// Its backoff is capped at 12 hours and survives restarts and rebalances. Use [Config].Order and [Config].Retry to
+// change this behavior.
 //
 // # Offsets and rebalances
 //
-// Once a second, the source commits the offset of each partition's first unfinished record. The commit's metadata lists
-// the finished records behind it, which the next owner skips. Records that finished after the last commit come again
-// after a crash, and are skipped as duplicates. The broker's lag counts the finished records too, so use
-// [Source.Partitions] for metrics.
+// Once a second, the source commits the offset of each partition's first unfinished record. The commit metadata lists
+// later records that have already finished, so that the partition's next owner can skip them. After a crash, records
+// that finished since the last commit are redelivered and skipped as duplicates. The lag that the broker reports
+// includes finished records above the committed offset, so use [Source.Partitions] for metrics.
 //
-// In a rebalance, running handlers get up to ten seconds to finish. A slower one goes on, and the next owner's copy of
-// its record waits for it. The default balancer is cooperative-sticky. For the protocol of Kafka 4 (KIP-848), put
-// [kgo.ServerSideBalancer] into [Config].Options on all members of the group.
+// During a rebalance, running handlers get up to ten seconds to finish. A handler that takes longer keeps running, and
+// the partition's new owner defers that record until the handler is done. The default balancer is cooperative-sticky.
+// To use the Kafka 4 rebalance protocol (KIP-848), add [kgo.ServerSideBalancer] to [Config].Options on every member of
+// the group.
 //
-// Stop the workers before you delete and recreate a topic. Before Kafka 3.1, a running worker can take the new
-// topic for the old one, and miss records.
+// Stop the workers before you delete and recreate a topic. With brokers older than Kafka 3.1, a running worker can
+// mistake the new topic for the old one and miss records.
 //
 // # Old records
 //
-// By default, idempotency keys are remembered for a day longer than the topic's retention.ms, and for at least 29 days.
-// So if you reset the group's offsets, completed work is skipped. A compacted or unlimited topic can outlast any such
-// time, and needs the consumer's AcceptShortWindow.
+// By default, idempotency keys are remembered for one day longer than the topic's retention.ms, and for at least 29
+// days, so completed work is skipped even if you reset the group's offsets. A topic with compaction or unlimited
+// retention can keep records longer than any such dedupe window, so consuming one requires the consumer's
+// AcceptShortWindow setting.
 //
-// A message whose key is not in the store is dead-lettered if it is older than that time, or than 29 days. Its age
-// comes from the header Operation-Created-At, or else from the record's timestamp, which the producer sets. To read an
-// older backlog for the first time, set the consumer's AcceptOlderThanWindow.
+// A message whose key is not in the store is dead-lettered if its age exceeds either the dedupe window or 29 days. The
+// age is taken from the Operation-Created-At header if present, and otherwise from the record's timestamp, which the
+// producer sets. To process an older backlog for the first time, set the consumer's AcceptOlderThanWindow.
 //
 // # Dead letters
 //
-// A dead letter keeps the record's key, value and headers, and gets those of package [deadletter]. Send it back with
-// claimonce redrive. If you copy it back yourself, keep all its headers, or it looks new and can run again after its
-// key is forgotten.
+// A dead letter has the original record's key, value and headers, plus the headers defined in package [deadletter].
+// Send it back with the claimonce redrive command. If you copy it back yourself, keep all of its headers. Otherwise it
+// looks like a new message and can run again once its idempotency key has expired.
 //
-// A record that is too large for the dead-letter topic gets a stub there, which has no value and never runs. So does a
-// batch that is corrupt, or larger than 64 MiB after decompression ([kgo.MaxDecompressBatchBytes]). The stub's headers
-// say where the original is. Fetch it before the topic's retention ends.
+// If a record is too large for the dead-letter topic, the source writes a stub instead: a dead letter that omits the
+// value and can never run. It also writes a stub for a batch that is corrupt or that exceeds 64 MiB after decompression
+// ([kgo.MaxDecompressBatchBytes]). The stub's headers give the location of the original. Fetch the original before it
+// expires from its topic.
 package kafka

@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// wrapError wraps an error with the failed action, and adds advice if a retry cannot help.
+// wrapError prefixes err with the action that failed. If retrying cannot help, it also explains how to fix the problem.
 func (s *Source) wrapError(what string, err error) error {
 	return wrapError(what, err,
 		errorAdvice{
@@ -37,13 +37,14 @@ func (s *Source) wrapError(what string, err error) error {
 	)
 }
 
-// An errorAdvice is advice for one error.
+// An errorAdvice pairs an error with instructions for fixing it.
 type errorAdvice struct {
 	err  error
 	text string
 }
 
-// wrapError tries the caller's remedies first, then the general ones.
+// wrapError prefixes err with the action that failed. If there is advice for err, it appends the advice and marks the
+// error as [queue.ErrMisconfigured]. The advice in own takes precedence over the general advice.
 func wrapError(what string, err error, own ...errorAdvice) error {
 	if err == nil {
 		return nil
@@ -75,13 +76,14 @@ func wrapError(what string, err error, own ...errorAdvice) error {
 	return fmt.Errorf("kafka: %s: %w", what, err)
 }
 
-// isThrottledLogin tells Amazon MSK's limit of logins from a wrong password. Only the text differs.
+// isThrottledLogin reports whether Amazon MSK rejected a login because of its connection rate limit. A wrong password
+// produces the same error code, so only the message distinguishes the two.
 // https://docs.aws.amazon.com/msk/latest/developerguide/troubleshooting.html
 func isThrottledLogin(err error) bool {
 	return errors.Is(err, kerr.SaslAuthenticationFailed) && strings.Contains(err.Error(), "Too many connects")
 }
 
-// withContextError exposes the context's error, however the client has wrapped it.
+// withContextError ensures that err wraps ctx.Err() if ctx is done, regardless of how the client reported the failure.
 func withContextError(ctx context.Context, err error) error {
 	if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		return fmt.Errorf("%w: %w", ctx.Err(), err)
@@ -89,7 +91,7 @@ func withContextError(ctx context.Context, err error) error {
 	return err
 }
 
-// withBrokerAdvice adds what to look at to an error that has no advice yet.
+// withBrokerAdvice appends connection troubleshooting advice to err, unless err already carries advice.
 func withBrokerAdvice(err error, brokers []string) error {
 	if err == nil || errors.Is(err, queue.ErrMisconfigured) {
 		return err

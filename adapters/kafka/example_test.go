@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// localKafka starts a broker in this process, and returns the settings of a source on it.
+// localKafka starts an in-process broker and returns a Config that connects to it.
 func localKafka() (cfg kafka.Config, stop func()) {
 	var network kfake.VirtualNetwork
 	cluster := must(kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092), kfake.ListenFn(network.Listen),
@@ -27,7 +27,7 @@ func localKafka() (cfg kafka.Config, stop func()) {
 	}, cluster.Close
 }
 
-// produceRefund puts one record into the topic refunds.
+// produceRefund writes one record to the refunds topic.
 func produceRefund(cfg kafka.Config) {
 	client := must(kgo.NewClient(append(cfg.Options, kgo.SeedBrokers(cfg.Brokers...))...))
 	defer client.Close()
@@ -63,7 +63,7 @@ func ExampleTopic() {
 	// close: <nil>
 }
 
-// Connect to brokers that require TLS and a password. Topic makes no call.
+// Connect to brokers that require TLS and a password. Topic itself makes no network calls.
 func ExampleTopic_login() {
 	login := scram.Auth{User: "refunds", Pass: os.Getenv("KAFKA_PASSWORD")}
 	source := kafka.Topic("refunds", kafka.Config{
@@ -76,7 +76,8 @@ func ExampleTopic_login() {
 	// Output: the topic refunds in the group refunds <nil>
 }
 
-// Send a dead letter back, so that it keeps its age. Unlike claimonce redrive, this does not look at its record.
+// Send a dead letter back to its topic, preserving its age. Unlike the claimonce redrive command, Redrive does not
+// check the operation's state first.
 func ExampleSource_Redrive() {
 	ctx := context.Background()
 	cfg, stop := localKafka()
@@ -88,7 +89,7 @@ func ExampleSource_Redrive() {
 
 	cfg.Group = "redrive"
 	cfg.Order = kafka.OrderNone
-	cfg.DeadLetter = "unused" // Each source needs one, but this source writes no dead letters.
+	cfg.DeadLetter = "unused" // required, although this source never writes dead letters
 	dead := kafka.Topic("refunds.dead", cfg)
 	deadLetter := must(dead.Receive(ctx, 1))[0]
 	fmt.Println(deadLetter.DeadLetterReason, dead.Redrive(ctx, deadLetter, dead.OriginalTopic(deadLetter)))
@@ -101,7 +102,7 @@ func ExampleSource_Redrive() {
 	// <nil> <nil>
 }
 
-// A sender publishes the messages that a handler has given to outbox.Send.
+// A Sender publishes the messages that a handler passes to outbox.Send.
 func ExampleNewSender() {
 	ctx := context.Background()
 	cfg, stop := localKafka()
@@ -109,7 +110,7 @@ func ExampleNewSender() {
 
 	sender := kafka.NewSender(kafka.SenderConfig{Brokers: cfg.Brokers, Options: cfg.Options})
 
-	// Normally the sender is the Dedupe.Sender of a consumer.Config, and the engine makes this call.
+	// Normally you assign the sender to Dedupe.Sender in a consumer.Config, and the engine makes this call.
 	err := sender.Send(ctx, store.OutboxBatch{
 		Key:      store.Key{Operation: "cancel", ID: "order-17"},
 		Messages: []store.OutboxMessage{{To: "refunds", Key: "refund-17", Body: []byte(`{"cents":4200}`)}},

@@ -8,13 +8,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// If the broker returns an error for one partition in an OffsetFetch, the franz-go client drops the partition and never
-// asks again.
-// A new join would make it ask, but would stop the member's other partitions and rebalance the whole group.
-// So the source keeps such a partition paused, and asks for its offset itself.
+// If an OffsetFetch response contains an error for one partition, the franz-go client drops that partition and never
+// retries. Rejoining the group would trigger another OffsetFetch, but it would also interrupt the member's other
+// partitions and rebalance the whole group. Instead, the source keeps the partition paused and fetches the offset
+// itself.
 
-// pausePartitionsLackingOffset adds the dropped partitions to those that the client starts, and pauses them.
-// It runs after onFetchedOffsets.
+// pausePartitionsLackingOffset adds the partitions whose committed offset could not be fetched back to starts, so that
+// the client does not drop them, and pauses them. It runs after onFetchedOffsets.
 func (s *Source) pausePartitionsLackingOffset(
 	_ context.Context, starts map[string]map[int32]kgo.Offset,
 ) (map[string]map[int32]kgo.Offset, error) {
@@ -29,12 +29,12 @@ func (s *Source) pausePartitionsLackingOffset(
 		if starts[tp.topic] == nil {
 			starts[tp.topic] = map[int32]kgo.Offset{}
 		}
-		starts[tp.topic][tp.partition] = kgo.NewOffset().AtStart() // This stays if the group has no commit.
+		starts[tp.topic][tp.partition] = kgo.NewOffset().AtStart() // replaced later if there is a committed offset
 	}
 	return starts, nil
 }
 
-// fetchMissingOffsets asks for the offsets that were rejected, and starts the partitions that get theirs.
+// fetchMissingOffsets retries the offset fetches that failed and resumes each partition whose fetch succeeds.
 func (s *Source) fetchMissingOffsets(ctx context.Context) {
 	for _, p := range s.assignedPartitions() {
 		req := s.missingOffsetRequest(p)
@@ -43,7 +43,7 @@ func (s *Source) fetchMissingOffsets(ctx context.Context) {
 		}
 		resp, err := req.RequestWith(ctx, s.client)
 		if err != nil || len(resp.Groups) != 1 || resp.Groups[0].ErrorCode != 0 {
-			continue // The partition's error stays in the worker's health.
+			continue // The worker's health status keeps reporting the partition's error.
 		}
 		for _, t := range resp.Groups[0].Topics {
 			for _, commit := range t.Partitions {
@@ -55,8 +55,9 @@ func (s *Source) fetchMissingOffsets(ctx context.Context) {
 	}
 }
 
-// missingOffsetRequest returns nil if the partition lacks no offset. The request names the partition, because a
-// response about the whole group would omit a rejected topic, as if it had no commit.
+// missingOffsetRequest returns a request for the committed offset of p, or nil if the offset is not missing. The
+// request lists the partition explicitly, because a response for the whole group silently omits a rejected topic, which
+// would look as if nothing had been committed.
 func (s *Source) missingOffsetRequest(p *assignedPartition) *kmsg.OffsetFetchRequest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -81,7 +82,7 @@ func (s *Source) resumeAtCommittedOffset(
 	if !ok {
 		return
 	}
-	s.pauseMu.Lock() // The partition must not change its owner meanwhile.
+	s.pauseMu.Lock() // Prevent the partition from being revoked concurrently.
 	defer s.pauseMu.Unlock()
 	s.mu.Lock()
 	if p.revoked {
@@ -97,8 +98,8 @@ func (s *Source) resumeAtCommittedOffset(
 	s.client.ResumeFetchPartitions(addToTopicMap(nil, p.topicPartition))
 }
 
-// validateOffsetEpoch moves a committed offset back if a later leader has replaced the records before it.
-// The client does that only for the offsets that it has fetched itself.
+// validateOffsetEpoch rewinds a committed offset if a later leader truncated the log below it. The client performs this
+// check only for offsets that it fetched itself.
 func (s *Source) validateOffsetEpoch(
 	ctx context.Context, p *assignedPartition, at kgo.EpochOffset,
 ) (_ kgo.EpochOffset, ok bool) {

@@ -14,26 +14,27 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A recordDelivery is one delivery of a Kafka record, and its message's receipt. The content never changes, and the
-// source's mutex guards the rest. A nack makes a new recordDelivery, so late calls about the old delivery fail.
+// A recordDelivery is one delivery of a Kafka record and serves as the message's receipt. The embedded recordCopy is
+// immutable; the other fields are guarded by the source's mutex. A nack creates a new recordDelivery, so late attempts
+// to settle the old one fail.
 type recordDelivery struct {
 	*recordCopy
 
 	part  *assignedPartition
-	lane  *orderedLane // nil: it waits for nothing
+	lane  *orderedLane // nil if the record is unordered
 	state deliveryState
-	dueAt time.Time // not to be handed out before
-	// receiveCount counts deliveries by this worker: Kafka counts none.
+	dueAt time.Time // earliest delivery time
+	// receiveCount counts only this worker's deliveries, because Kafka does not keep a delivery count.
 	receiveCount int
-	failingSince time.Time     // as its last nack has said
-	retention    time.Duration // of its present topic, set when it is handed out; 0 if unknown or unlimited
+	failingSince time.Time     // first nonzero Settlement.FailingSince among the record's nacks
+	retention    time.Duration // retention of the record's current topic at delivery; 0 if unknown or unlimited
 }
 
 type deliveryState uint8
 
 const (
-	stateWaiting  deliveryState = iota // for its turn or its time
-	stateInFlight                      // handed out
+	stateWaiting  deliveryState = iota // buffered and not yet delivered
+	stateInFlight                      // delivered and not yet settled
 	stateDone                          // acked, or copied to another topic
 	stateNacked
 )
@@ -42,16 +43,16 @@ const (
 type recordCopy struct {
 	offset     int64
 	epoch      int32
-	isControl  bool // It ends a transaction, and is no message.
+	isControl  bool // whether this is a transaction marker rather than a message
 	size       int  // bytes counted against MaxBytes
 	timestamp  time.Time
-	enqueuedAt time.Time // the timestamp, or the time of the fetch if that is missing or in the future
+	enqueuedAt time.Time // timestamp, or the fetch time if timestamp is missing or in the future
 	key, value []byte
 	headers    []kgo.RecordHeader
-	forwarded  *forwardingHeaders // the Claimonce- headers of a retry or (former) dead letter; else nil
+	forwarded  *forwardingHeaders // Claimonce- headers of a retry, dead letter or redriven record; otherwise nil
 }
 
-// These are the approximate bytes that a record and a header take beside their content.
+// Approximate memory overhead of a record and of a header, in addition to their content.
 const (
 	recordOverheadBytes = 400
 	headerOverheadBytes = 40
@@ -86,7 +87,8 @@ func newRecordData(r *kgo.Record) *recordCopy {
 // A recordByteArena holds the copies of a record's key, value and headers in one allocation.
 type recordByteArena []byte
 
-// clone keeps nil apart from empty. Appending to the result cannot overwrite the next copy.
+// clone copies b into the arena, preserving the distinction between nil and empty. The result has no spare capacity, so
+// appending to it cannot overwrite the next copy.
 func (a *recordByteArena) clone(b []byte) []byte {
 	if b == nil {
 		return nil
@@ -98,7 +100,7 @@ func (a *recordByteArena) clone(b []byte) []byte {
 
 // An orderedLane holds the records of one key or partition that must run in order. Only its head can be delivered.
 type orderedLane struct {
-	key   string // "" for a whole partition or an empty key; an empty key differs from none
+	key   string // "" with OrderPartition, or for an empty (but not nil) record key
 	group string // the message's Group, which includes the partition
 	queue []*recordDelivery
 }
@@ -111,20 +113,20 @@ func (r *recordDelivery) id() string {
 	return r.location()
 }
 
-// location returns where the record is, as in refunds/3/1042.
+// location returns the record's topic, partition and offset, such as refunds/3/1042.
 func (r *recordDelivery) location() string {
-	b := make([]byte, 0, 128) // A constant size stays on the stack.
+	b := make([]byte, 0, 128) // A constant capacity keeps the buffer on the stack.
 	b = append(append(b, r.part.topic...), '/')
 	b = append(strconv.AppendInt(b, int64(r.part.partition), 10), '/')
 	return string(strconv.AppendInt(b, r.offset, 10))
 }
 
-// isTombstone reports whether the record says that its key was deleted. An empty value is not a null one.
+// isTombstone reports whether the record marks its key as deleted. Only a null value counts, not an empty one.
 func (c *recordCopy) isTombstone() bool { return c.key != nil && c.value == nil }
 
 const tombstoneHint = "it is a tombstone: set SkipTombstones in kafka.Config, or handle it as docs/kafka.md shows"
 
-// toMessage returns a copy, so that a handler's changes cannot reach a later delivery.
+// toMessage converts r to a message. It copies the data so that a handler's changes cannot affect a later delivery.
 func (r *recordDelivery) toMessage() *queue.Message {
 	headers := r.originalHeaders()
 	n := len(r.key) + len(r.value)
@@ -152,7 +154,7 @@ func (r *recordDelivery) toMessage() *queue.Message {
 	if m.DecodeErr == nil && r.isRetryOfUnsubscribedTopic() {
 		m.DecodeErr = r.unsubscribedTopicError()
 	}
-	if m.DecodeErr == nil && r.isTombstone() { // A dead letter that was too large has no value either.
+	if m.DecodeErr == nil && r.isTombstone() { // Exclude dead-letter stubs, which also have a nil value.
 		m.Ignore = r.part.source.cfg.SkipTombstones
 		m.Hint = tombstoneHint
 	}
@@ -166,11 +168,12 @@ func (r *recordDelivery) toMessage() *queue.Message {
 	return m
 }
 
-// sentAtSource explains a rejection for age. A new record can be old, because its producer chooses the timestamp.
+// sentAtSource tells the user where the age came from when a message is rejected as too old. Even a newly produced
+// record can appear old, because the producer chooses its timestamp.
 const sentAtSource = "the Kafka record's timestamp, which its producer sets unless the topic has " +
 	"message.timestamp.type=LogAppendTime"
 
-// readyRecordQueue hands records out in the order in which they became ready.
+// readyRecordQueue is a FIFO queue of records that are ready for delivery.
 type readyRecordQueue struct {
 	records []*recordDelivery
 	head    int
@@ -182,7 +185,7 @@ func (q *readyRecordQueue) size() int { return len(q.records) - q.head }
 
 func (q *readyRecordQueue) push(r *recordDelivery) { q.records = append(q.records, r) }
 
-// pop removes the first record. There must be one.
+// pop removes and returns the first record. The queue must not be empty.
 func (q *readyRecordQueue) pop() *recordDelivery {
 	r := q.records[q.head]
 	q.records[q.head] = nil
@@ -221,7 +224,7 @@ func (h *delayedRecordHeap) Pop() any {
 	return r
 }
 
-// removePartition forgets the records of a partition.
+// removePartition removes all records that belong to p.
 func (h *delayedRecordHeap) removePartition(p *assignedPartition) {
 	*h = slices.DeleteFunc(*h, func(r *recordDelivery) bool { return r.part == p })
 	heap.Init(h)

@@ -7,19 +7,21 @@ import (
 	"github.com/claimonce/claimonce/internal/broker/offsets"
 )
 
-// Kafka cannot delete a dead letter after its redrive. Only the group's commit remembers it: either the committed
-// offset has passed it, or the commit's metadata lists it. Otherwise the next redrive would send it again. This file
-// detects that case, so that Close can report it.
+// Kafka cannot delete a dead letter once it has been redriven, so the group's commit must record the redrive: either
+// the committed offset is past the dead letter, or the commit metadata lists it. If neither is true, the next redrive
+// would send it again. This file detects that case so that Close can report it.
 
-// redriveCommitTracker tells whether Kafka remembers which dead letters of a partition were redriven. It outlives an
-// assignment, because a rebalance can lose a commit too. The source's mutex guards it.
+// redriveCommitTracker tracks whether a partition's redriven dead letters have been recorded in a commit. It outlives
+// the partition's assignment, because a rebalance can also cause a commit to be lost. It is guarded by the source's
+// mutex.
 type redriveCommitTracker struct {
-	offsets   []int64          // their offsets, unless a commit has passed them
-	committed *offsets.Tracker // what the next redrive would start from
+	offsets   []int64          // redriven offsets that the committed offset has not yet passed
+	committed *offsets.Tracker // the committed state, as the next redrive would see it
 	commitErr error            // why the latest commit failed
 }
 
-// trackRedrive must run before the dead letter is finished, or it could miss the commit that lists it.
+// trackRedrive records that r was redriven. It must be called before r is marked as done, or the tracker could miss the
+// commit that includes r.
 func (s *Source) trackRedrive(r *recordDelivery) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -31,8 +33,8 @@ func (s *Source) trackRedrive(r *recordDelivery) {
 	d.offsets = append(d.offsets, r.offset)
 }
 
-// handleCommitResult decodes the commit as the next redrive would. Its metadata has a size limit, so even a successful
-// commit may not list every redriven dead letter.
+// handleCommitResult records the outcome of a commit. It decodes the metadata as the next redrive would, because the
+// size limit means that even a successful commit may not list every redriven dead letter.
 func (r *redriveCommitTracker) handleCommitResult(x partitionCommit, err error) {
 	if r.commitErr = err; err != nil {
 		return
@@ -42,7 +44,7 @@ func (r *redriveCommitTracker) handleCommitResult(x partitionCommit, err error) 
 	r.offsets = slices.DeleteFunc(r.offsets, func(offset int64) bool { return offset < x.offset })
 }
 
-// checkRedrivesCommitted fails if the next redrive may see a dead letter that this source has sent.
+// checkRedrivesCommitted returns an error if a later redrive could resend a dead letter that this source already sent.
 func (s *Source) checkRedrivesCommitted() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

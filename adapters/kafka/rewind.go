@@ -8,9 +8,9 @@ import (
 	"github.com/claimonce/claimonce/internal/broker/offsets"
 )
 
-// rewindPartition replaces the in-memory state of a partition whose log was truncated, or whose commit lay beyond its
-// end. From offset on, other records may have the same offsets now, so it forgets which of those offsets were finished.
-// Unfinished records before it are read again, as after a rebalance. The caller holds mu.
+// rewindPartition replaces the in-memory state of a partition whose log was truncated or whose committed offset was
+// past the end of the log. Offsets at or above offset may now belong to different records, so they no longer count as
+// finished. Unfinished records below offset are read again, as they would be after a rebalance. The caller holds mu.
 func (s *Source) rewindPartition(old *assignedPartition, offset int64) *assignedPartition {
 	s.cfg.Logger.Warn("the position of a partition was moved back; reread messages count as duplicates",
 		"topic", old.topic, "partition", old.partition, "to", offset, "from", old.nextOffset())
@@ -25,15 +25,14 @@ func (s *Source) rewindPartition(old *assignedPartition, offset int64) *assigned
 	}
 	p.paused = old.paused
 	p.pausedAt = old.pausedAt
-	// Before Kafka 3.1 a recreated topic looks like the old one, so the next commit must ask for its id.
+	// Before Kafka 3.1, a recreated topic looks like the old one, so force the next commit to look up the topic id.
 	p.topicID = [16]byte{}
 	s.partitions[p.topicPartition] = p
 	return p
 }
 
-// seekRewoundPartitions sends the client to the first unfinished record of each partition that
-// rewindPartition has marked.
-// It runs between a poll and AllowRebalance.
+// seekRewoundPartitions seeks to the first unfinished record of each partition that rewindPartition marked. It runs
+// between a poll and AllowRebalance.
 func (s *Source) seekRewoundPartitions() {
 	var starts []partitionCommit
 	s.mu.Lock()

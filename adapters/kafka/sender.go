@@ -22,14 +22,15 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// SenderConfig holds the settings of a [Sender]. Brokers is required. For the others, zero means the default.
+// SenderConfig holds the settings of a [Sender]. Brokers is required. For the other fields, the zero value selects the
+// default.
 type SenderConfig struct {
 	// Brokers are the bootstrap addresses, such as kafka-1.example.com:9092. Required.
 	Brokers []string
 
 	// MaxBytes limits a message's size before compression. Set it to the smallest max.message.bytes of your topics.
 	//
-	// The default is 1,000,000, which fits Kafka's default.
+	// The default is 1,000,000, which is within Kafka's default limit.
 	MaxBytes int
 
 	// Options configure the franz-go client, for example with TLS, SASL and compression. [Sender.CheckAtStartup]
@@ -42,7 +43,7 @@ type SenderConfig struct {
 // senderReservedBytes is reserved for the sender's headers and the record's framing.
 const senderReservedBytes = 4 << 10
 
-// defaultMaxMessageBytes fits the default of a topic's max.message.bytes.
+// defaultMaxMessageBytes is just below Kafka's default max.message.bytes.
 const defaultMaxMessageBytes = 1_000_000
 
 func (c SenderConfig) withDefaults() SenderConfig {
@@ -85,14 +86,15 @@ func reservedSenderOptions() map[string]string {
 	}
 }
 
-// options allow canceling a produce. A duplicate with the same key is better than a call that never ends.
+// options returns the client's options. They allow an in-flight produce request to be canceled, because a duplicate
+// with the same idempotency key is better than a call that never returns.
 func (c SenderConfig) options() []kgo.Opt {
 	return append(append([]kgo.Opt{kgo.ClientID("claimonce"), kgo.ProducerLinger(0)}, c.Options...),
 		kgo.SeedBrokers(c.Brokers...), kgo.AllowIdempotentProduceCancellation(),
 		kgo.ProducerBatchMaxBytes(int32(c.MaxBytes))) //nolint:gosec // validate bounds it
 }
 
-// A Sender publishes the messages of [outbox.Send] to Kafka. [dedupe.OutboxMessage].To is the topic.
+// A Sender publishes messages from [outbox.Send] to the Kafka topic named by [dedupe.OutboxMessage].To.
 //
 //	cfg.Dedupe.Sender = kafka.NewSender(kafka.SenderConfig{Brokers: brokers}) // cfg is a consumer.Config
 //
@@ -101,23 +103,23 @@ func (c SenderConfig) options() []kgo.Opt {
 //   - Idempotency-Key and Operation-Created-At, which are the same in every copy.
 //   - Operation-Name, if [dedupe.OutboxMessage].Operation is set.
 //   - Tenant, if the operation has one. The receiver reads it with [consumer.TenantAttribute].
-//   - Operation-Key, the key of the sending operation, so that a reply finds its request.
+//   - Operation-Key, the key of the sending operation, so that a reply can be matched to its request.
 //   - Idempotent-Replayed: true, if the message may have been sent before.
 //
-// [dedupe.OutboxMessage].Group becomes the record's key, and an operation's messages of one group are sent in order.
-// Without a Group, the record's key is made of the tenant, the operation and the idempotency key.
+// [dedupe.OutboxMessage].Group becomes the record key, and an operation's messages with the same Group are sent in
+// order. If Group is empty, the record key is derived from the tenant, the operation and the idempotency key.
 //
-// A Sender is safe for concurrent use. Consumers may share it, so none of them closes it. Nothing is lost if the
-// process ends without [Sender.Close].
+// A Sender is safe for concurrent use. Because several consumers may share it, a consumer never closes it. Nothing is
+// lost if the process exits without calling [Sender.Close].
 type Sender struct {
 	*syncProducer
 
 	cfg         SenderConfig
-	configErr   error // the wrong settings; there is no producer then
+	configErr   error // set if the settings are invalid, in which case syncProducer is nil
 	closeClient func()
 }
 
-// NewSender returns a sender. It makes no network call, and a consumer reports wrong settings at its start.
+// NewSender returns a Sender. It makes no network calls. Invalid settings are reported when the consumer starts.
 func NewSender(cfg SenderConfig) *Sender {
 	s := &Sender{cfg: cfg.withDefaults()}
 	err := s.cfg.validate()
@@ -137,8 +139,8 @@ func (s *Sender) Describe() store.SenderCapabilities {
 	return store.SenderCapabilities{CheckAtStartup: s.CheckAtStartup}
 }
 
-// CheckAtStartup verifies the settings, and that a broker accepts the user.
-// A missing topic shows only with its first message.
+// CheckAtStartup verifies that the settings are valid and that a broker accepts the credentials. A missing topic is not
+// detected until the first message is sent to it.
 func (s *Sender) CheckAtStartup(ctx context.Context) error {
 	if s.configErr != nil {
 		return s.configErr
@@ -146,11 +148,12 @@ func (s *Sender) CheckAtStartup(ctx context.Context) error {
 	return withBrokerAdvice(wrapError("sender: reach the brokers", s.client.Ping(ctx)), s.cfg.Brokers)
 }
 
-// Close waits for messages in flight until ctx ends, then closes the client. Unfinished and later sends fail.
-// A second Close does no harm. If the brokers collect client metrics, Close can take two seconds longer.
+// Close waits for in-flight messages until ctx is done, then closes the client. Unfinished sends fail, as do any later
+// ones. It is safe to call Close more than once. If the brokers collect client metrics, Close can take an extra two
+// seconds.
 func (s *Sender) Close(ctx context.Context) error {
 	if s.configErr != nil {
-		return nil //nolint:nilerr // A sender with wrong settings has no client to close.
+		return nil //nolint:nilerr // A sender with invalid settings has no client to close.
 	}
 	err := errors.Join(s.client.Flush(ctx), s.unbatchedClient.Flush(ctx))
 	s.closeClient()
@@ -161,11 +164,11 @@ func (s *Sender) Close(ctx context.Context) error {
 	return nil
 }
 
-// Send publishes an operation's messages and returns when all in-sync replicas have them.
-// It sends nothing if [Sender.Validate] would fail. After any other error, some messages may be unsent.
-// An error that wraps [queue.ErrMisconfigured] says what to fix. A failing topic does not hold up other topics.
+// Send publishes an operation's messages and returns when all in-sync replicas have them. It sends nothing if
+// [Sender.Validate] would fail. After any other error, some messages may not have been sent. An error that wraps
+// [queue.ErrMisconfigured] explains what to fix. A failure on one topic does not block messages to other topics.
 //
-// Send ends with ctx, and gives each message at most 20 s.
+// Send returns early if ctx is done, and it spends at most 20 seconds on each message.
 func (s *Sender) Send(ctx context.Context, d store.OutboxBatch) error {
 	all, err := s.buildRecords(d)
 	if err != nil {
@@ -198,7 +201,8 @@ func groupByTopicAndKey(all []*kgo.Record) (lines [][]*kgo.Record) {
 	return lines
 }
 
-// sendInOrder waits for each response. Otherwise later records would overtake a rejected one.
+// sendInOrder waits for each record to be acknowledged before sending the next, so that later records cannot overtake a
+// rejected one.
 func (s *Sender) sendInOrder(ctx context.Context, line []*kgo.Record) error {
 	for _, r := range line {
 		if err := s.produce(ctx, r); err != nil {
@@ -226,8 +230,9 @@ func (s *Sender) wrapError(topic string, err error) error {
 	)
 }
 
-// Validate implements [store.Sender]. It wraps [queue.ErrMisconfigured] if Kafka would reject a message. It makes no
-// network call, so it cannot detect a missing topic, or one that takes less than [SenderConfig].MaxBytes.
+// Validate implements [store.Sender]. It returns an error wrapping [queue.ErrMisconfigured] if Kafka would reject a
+// message. Because it makes no network calls, it cannot detect a missing topic or one whose size limit is below
+// [SenderConfig].MaxBytes.
 func (s *Sender) Validate(d store.OutboxBatch) error {
 	_, err := s.buildRecords(d)
 	return safecall.MarkLoggable(err)
@@ -268,7 +273,7 @@ func (s *Sender) checkMessage(o dedupe.OutboxMessage) error {
 	return nil
 }
 
-// headerFramingBytes is the most bytes that encode the lengths of a header's name and value.
+// headerFramingBytes is the maximum number of bytes needed to encode the lengths of a header's name and value.
 const headerFramingBytes = 10
 
 const maxHeaderNameLength = 256
@@ -286,7 +291,7 @@ func invalidHeaderNameReason(name string) string {
 	return ""
 }
 
-// The sender sets these headers beside the key, the tenant and the creation time.
+// The sender sets these headers in addition to those for the idempotency key, tenant and creation time.
 const (
 	headerOperationKey = "Operation-Key"
 	headerReplayed     = "Idempotent-Replayed"
@@ -299,8 +304,9 @@ func isReservedHeader(name string) bool {
 	}, func(r string) bool { return strings.EqualFold(r, name) })
 }
 
-// buildRecord converts a message. Without a group it uses the message's key, so that all copies reach one partition.
-// It adds the tenant and the operation, because these can have the same keys and must not hold each other up.
+// buildRecord converts an outbox message to a Kafka record. If the message has no group, the record key is derived from
+// the idempotency key, so that all duplicates reach the same partition. It also includes the tenant and operation,
+// because different tenants or operations can use the same idempotency key and must not block each other.
 func (s *Sender) buildRecord(d store.OutboxBatch, o dedupe.OutboxMessage) *kgo.Record {
 	r := &kgo.Record{Topic: o.To, Key: []byte(o.Group), Value: o.Body}
 	if o.Group == "" {

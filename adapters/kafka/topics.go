@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// This file says which topics a source reads, and from which of them a record came.
+// This file determines which topics a source consumes and which topic a record originally came from.
 //
-// A record's topic can decide which handler runs, so no producer may choose it with a header. Only workers write to the
-// Retry and dead-letter topics. The header Claimonce-Source, which names the original of a copied record, is therefore
-// trusted there, and nowhere else.
+// A record's topic can determine which handler runs, so a producer must not be able to spoof it with a header. The
+// Claimonce-Source header, which identifies the original of a copied record, is therefore trusted only in the Retry and
+// dead-letter topics, which only workers write to.
 
 // allTopics returns every topic that the source reads or writes.
 func (s *Source) allTopics() []string { return append(s.consumedTopics(), s.cfg.DeadLetter) }
@@ -25,13 +25,13 @@ func (s *Source) consumedTopics() []string {
 	return all
 }
 
-// topicOfLocation returns the topic of a location such as refunds/3/1042. A topic's name has no slash.
+// topicOfLocation returns the topic part of a location such as refunds/3/1042. Topic names cannot contain a slash.
 func topicOfLocation(location string) string {
 	topic, _, _ := strings.Cut(location, "/")
 	return topic
 }
 
-// originalTopic returns the topic that the record was sent to, even if it now waits in the Retry topic.
+// originalTopic returns the topic that the record was first sent to, even if it is now in the Retry topic.
 func (r *recordDelivery) originalTopic() string {
 	if r.isRetry() {
 		return topicOfLocation(r.forwarded.source)
@@ -39,14 +39,14 @@ func (r *recordDelivery) originalTopic() string {
 	return r.part.topic
 }
 
-// isRetry reports whether the record is a worker's copy in the Retry topic.
+// isRetry reports whether the record is a copy that a worker wrote to the Retry topic.
 func (r *recordDelivery) isRetry() bool {
 	return r.part.isRetryTopic && r.forwarded != nil && r.forwarded.source != ""
 }
 
-// originalLocation returns the location that a dead letter names. A redriven record keeps the location of its first
-// sending, but only within its topic. Otherwise a producer could have its dead letter redriven to a topic that it
-// may not write to.
+// originalLocation returns the location to store in the record's dead letter. A redriven record keeps the location from
+// its header, but only if that location is in the same topic. Otherwise a producer could forge the header and have its
+// dead letter redriven to a topic that it is not allowed to write to.
 func (r *recordDelivery) originalLocation() string {
 	if r.forwarded != nil && topicOfLocation(r.forwarded.source) == r.originalTopic() {
 		return r.forwarded.source
@@ -54,12 +54,13 @@ func (r *recordDelivery) originalLocation() string {
 	return r.id()
 }
 
-// strayRetryGracePeriod is how long a retry from a topic that this source does not read waits for a worker that does.
+// strayRetryGracePeriod is the extra delay for a retry whose original topic this source does not consume. It gives a
+// worker that does consume the topic time to take over the partition.
 const strayRetryGracePeriod = 30 * time.Minute
 
-// isRetryOfUnsubscribedTopic reports whether a retry came from a topic that this source does not read. That happens
-// while a deploy adds a topic, after one was removed, and if two consumers share a Retry topic. It may need another
-// handler, so it never runs here.
+// isRetryOfUnsubscribedTopic reports whether r is a retry from a topic that this source does not consume. This happens
+// during a deploy that adds a topic, after a topic is removed, or when two consumers share a Retry topic. Such a record
+// may need a different handler, so this worker never runs it.
 func (r *recordDelivery) isRetryOfUnsubscribedTopic() bool {
 	if !r.isRetry() {
 		return false

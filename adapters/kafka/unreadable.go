@@ -11,20 +11,21 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// A record batch that is corrupt or too large to decompress would block its partition forever. So the source writes a
-// stub to the dead-letter topic, a record without a value that names the batch's offsets, and then skips the batch. A
-// batch with a wrong checksum is not skipped: it is reported as a read error.
+// A record batch that is corrupt or too large to decompress would block its partition forever. To avoid that, the
+// source writes a stub to the dead-letter topic and then skips the batch. The stub has no value, but its headers give
+// the batch's offsets. A batch with a bad checksum is not skipped; it is reported as a read error instead.
 
-// maxDecompressedBytes is the default limit of a batch after decompression.
+// maxDecompressedBytes is the default limit on the decompressed size of a batch.
 const maxDecompressedBytes = 64 << 20
 
-// maxExpectedCompressionRatio is the compression ratio up to which the size of a fetch bounds the memory well enough.
+// maxExpectedCompressionRatio is the ratio above which a batch counts against the decompression budget. At lower
+// ratios, the fetch size limit is enough to bound memory use.
 const maxExpectedCompressionRatio = 64
 
 var errFetchTooLarge = errors.New("this fetch has grown too large in memory")
 
-// A boundedDecompressor guards the client's own decompressor against two kinds of input: a corrupt batch, which the
-// client would fetch forever, and a fetch whose batches together would fill the memory.
+// A boundedDecompressor wraps the client's decompressor to guard against two kinds of input: a corrupt batch, which the
+// client would refetch forever, and a fetch whose batches together would exhaust memory.
 type boundedDecompressor struct {
 	inner     kgo.Decompressor
 	budget    int64
@@ -41,11 +42,12 @@ func newDecompressor(from *kgo.Client) *boundedDecompressor {
 func (d *boundedDecompressor) Decompress(src []byte, codec kgo.CompressionCodecType) ([]byte, error) {
 	out, err := d.inner.Decompress(src, codec)
 	if err != nil {
-		// The checksum was right, so every retry would fail too. Only ErrMaxDecompress makes the client name the batch.
+		// The checksum was valid, so refetching the batch would not help. Wrap ErrMaxDecompress, because it is the only
+		// error for which the client reports the batch's offsets.
 		return nil, fmt.Errorf("%w: %w", kgo.ErrMaxDecompress, err)
 	}
-	// One fetch can hold hundreds of batches just below the limit. After any other error than ErrMaxDecompress,
-	// the client keeps the partition's earlier batches and fetches the rest again.
+	// One fetch can contain hundreds of batches that are each just below the limit. On any error other than
+	// ErrMaxDecompress, the client keeps the partition's earlier batches and refetches the rest.
 	if n := int64(len(out)); len(out) > maxExpectedCompressionRatio*len(src) && d.bytesUsed.Add(n) > max(d.budget, n) {
 		d.bytesUsed.Store(0)
 		return nil, errFetchTooLarge
@@ -53,9 +55,8 @@ func (d *boundedDecompressor) Decompress(src []byte, codec kgo.CompressionCodecT
 	return out, nil
 }
 
-// admitUnreadableBatch queues a placeholder record that carries a decoding error in place of the batch, so that the
-// consumer dead-letters and counts it.
-// The client has stopped reading the partition.
+// admitUnreadableBatch queues a placeholder record for the batch. The placeholder carries a decoding error, so the
+// consumer dead-letters and counts it. At this point the client has already stopped reading the partition.
 func (s *Source) admitUnreadableBatch(batch *kgo.ErrDecompressTooLarge) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -86,13 +87,13 @@ func (s *Source) admitUnreadableBatch(batch *kgo.ErrDecompressTooLarge) {
 	})
 }
 
-// isUnreadableBatch reports whether the record stands for an unreadable batch.
+// isUnreadableBatch reports whether the record is the placeholder for an unreadable batch.
 func (c *recordCopy) isUnreadableBatch() bool { return c.forwarded != nil && c.forwarded.batchEnd > 0 }
 
-// skipUnreadableBatch reads on behind an unreadable batch.
-// Its stub must be written first, or a crash could hide the loss.
+// skipUnreadableBatch resumes reading after an unreadable batch. The batch's stub must be written first; otherwise a
+// crash could leave no trace of the skipped records.
 func (s *Source) skipUnreadableBatch(r *recordDelivery) {
-	s.pauseMu.Lock() // The partition must not change its owner meanwhile.
+	s.pauseMu.Lock() // Prevent the partition from being revoked concurrently.
 	defer s.pauseMu.Unlock()
 	p, end := r.part, r.forwarded.batchEnd
 	s.mu.Lock()
@@ -108,8 +109,8 @@ func (s *Source) skipUnreadableBatch(r *recordDelivery) {
 	}
 }
 
-// reportPartitionErrors repeats each partition's read error. The client reports it only once, but the worker's health
-// must show it for as long as it lasts.
+// reportPartitionErrors reports each partition's read error again. The client reports such an error only once, but the
+// worker's health status must show it for as long as it persists.
 func (s *Source) reportPartitionErrors() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,12 +1,12 @@
-// Package memqueue is a queue in memory, for tests and experiments.
+// Package memqueue provides an in-memory queue for tests and experiments.
 //
 //	q := memqueue.New(memqueue.Config{})
 //	q.Send(memqueue.Message{Body: body, Attributes: map[string]string{"Idempotency-Key": key}})
 //	cfg.Source = q.Source() // cfg is a consumer.Config
 //
-// It acts like an SQS queue without a maxReceiveCount. A received message returns after its visibility timeout unless
-// it is acked, and the messages of one group come in order. The queue starts no goroutine, so it works in a
-// testing/synctest bubble.
+// The queue behaves like an SQS queue without a maxReceiveCount. A received message is redelivered after its visibility
+// timeout unless it is acked, and messages in the same group are delivered in order. The queue starts no goroutines, so
+// it works in a testing/synctest bubble.
 //
 // This package's API is promised: it changes only as docs/upgrading.md allows.
 package memqueue

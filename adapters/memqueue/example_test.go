@@ -34,10 +34,10 @@ func Example() {
 	// waiting or held: 0
 }
 
-// A test can look at the dead letters that a worker has written.
+// A test can inspect the messages that a worker dead-lettered.
 func ExampleQueue_DeadLetters() {
 	q := memqueue.New(memqueue.Config{})
-	q.Send(memqueue.Message{Body: []byte(`{"amount":4200}`)}) // It has no key.
+	q.Send(memqueue.Message{Body: []byte(`{"amount":4200}`)}) // The message has no idempotency key.
 
 	ctx, src := context.Background(), q.Source()
 	msgs, err := src.Receive(ctx, 1)
@@ -55,7 +55,7 @@ func ExampleQueue_DeadLetters() {
 	// Output: idempotency_key_missing: {"amount":4200}
 }
 
-// Take a message away from its worker, to test what a rebalance does to a handler.
+// Revoke a message from its worker to test how a handler behaves during a rebalance.
 func ExampleQueue_Revoke() {
 	q := memqueue.New(memqueue.Config{})
 	id := q.Send(memqueue.Message{Body: []byte(`{}`)})[0]
@@ -66,9 +66,9 @@ func ExampleQueue_Revoke() {
 		panic(err)
 	}
 	q.Revoke(id)
-	<-msgs[0].Revoked // A worker now cancels the handler.
+	<-msgs[0].Revoked // At this point, a worker would cancel the handler's context.
 
-	if _, err := q.Source().Receive(ctx, 1); err != nil { // Another worker gets the message at once.
+	if _, err := q.Source().Receive(ctx, 1); err != nil { // Another worker can receive the message immediately.
 		panic(err)
 	}
 	fmt.Println("deliveries:", q.ReceiveCount(id))

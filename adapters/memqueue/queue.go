@@ -12,8 +12,8 @@ import (
 
 // Config holds the settings of a [Queue]; the zero value is ready for use.
 type Config struct {
-	// VisibilityTimeout is how long a received message is hidden. Lower it if a test waits for a redelivery on real
-	// time.
+	// VisibilityTimeout is how long a received message stays hidden. Lower it if a test waits for a redelivery on the
+	// real clock.
 	//
 	// The default is 30 seconds.
 	VisibilityTimeout time.Duration
@@ -21,9 +21,9 @@ type Config struct {
 
 // Message is a message to be sent.
 type Message struct {
-	Group            string // messages of one group come in order; empty means no order
+	Group            string // messages in the same group are delivered in order; empty means unordered
 	Attributes       map[string]string
-	BinaryAttributes map[string][]byte // attributes that are declared as bytes
+	BinaryAttributes map[string][]byte // attributes with a binary data type
 	Body             []byte
 	Identity         string // set on dead letters: see [queue.Message]
 }
@@ -47,19 +47,19 @@ type DeadLetter struct {
 	Settlement queue.Settlement
 }
 
-// Queue is a queue that any number of sources share. It is safe for concurrent use.
+// Queue is an in-memory queue that any number of sources can share. It is safe for concurrent use.
 type Queue struct {
 	// Invariants:
-	//   - A message is in messages until it is acked or dead-lettered, also while a source holds it.
-	//   - A receipt counts only while it names the message's current delivery, and the message is still hidden.
+	//   - A message remains in messages until it is acked or dead-lettered, even while a source holds it.
+	//   - A receipt is valid only while it refers to the message's current delivery and the message is still hidden.
 	//   - The queue shares no memory with its callers.
 
 	cfg Config
 
 	mu             sync.Mutex
-	messages       []*storedMessage // in the order of sending
+	messages       []*storedMessage // in the order they were sent
 	deadLetters    []DeadLetter
-	lastDeliveryID int           // numbers the deliveries
+	lastDeliveryID int           // counter for assigning delivery ids
 	changed        chan struct{} // closed and replaced when a message may have become visible
 }
 
@@ -69,14 +69,14 @@ type storedMessage struct {
 
 	id           string
 	sentAt       time.Time
-	visibleAt    time.Time // hidden until then
+	visibleAt    time.Time // the message is hidden until this time
 	receiveCount int
-	deliveryID   int // number of the current delivery; 0 if nobody holds the message
+	deliveryID   int // id of the current delivery; 0 if no source holds the message
 	holder       *source
 	revoked      chan struct{} // closed when the queue revokes the delivery
 }
 
-// requeue ends the current delivery, so that its receipt no longer counts.
+// requeue ends the current delivery, which invalidates its receipt.
 func (m *storedMessage) requeue(visible time.Time) {
 	m.visibleAt = visible
 	m.holder = nil
@@ -85,7 +85,7 @@ func (m *storedMessage) requeue(visible time.Time) {
 
 const defaultVisibility = 30 * time.Second
 
-// New makes an empty queue.
+// New returns an empty queue.
 func New(cfg Config) *Queue {
 	if cfg.VisibilityTimeout <= 0 {
 		cfg.VisibilityTimeout = defaultVisibility
@@ -99,7 +99,7 @@ func (q *Queue) Send(messages ...Message) (ids []string) {
 	defer q.mu.Unlock()
 	now := time.Now()
 	for _, m := range messages {
-		id := rand.Text() // A counter would repeat after a restart, while a store may keep its records.
+		id := rand.Text() // A counter would reuse ids after a restart, colliding with records in a durable store.
 		q.messages = append(q.messages, &storedMessage{Message: m.clone(), id: id, sentAt: now})
 		ids = append(ids, id)
 	}
@@ -137,7 +137,7 @@ func (q *Queue) ReceiveCount(id string) int {
 }
 
 // Revoke takes a message back from its worker, as a rebalance does. It closes [queue.Message].Revoked and makes the
-// message visible at once. It reports false if nobody holds the message.
+// message visible immediately. It returns false if no worker holds the message.
 func (q *Queue) Revoke(id string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -158,7 +158,8 @@ func (q *Queue) wakeReceivers() {
 	q.changed = make(chan struct{})
 }
 
-// takeVisible returns visible messages, or else what to wait for. A hidden message blocks the rest of its group.
+// takeVisible delivers up to limit visible messages to s. If there are none, the caller should wait until changed is
+// closed or until next, when a hidden message becomes visible. A hidden message blocks the rest of its group.
 func (q *Queue) takeVisible(
 	s *source, limit int,
 ) (got []*storedMessage, changed <-chan struct{}, next time.Time, err error) {

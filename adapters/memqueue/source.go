@@ -19,10 +19,10 @@ type source struct {
 	closed bool // guarded by the queue's mutex
 }
 
-// retention is the longest redelivery that a source reports, as on an SQS queue with default settings.
+// retention is the MaxRedeliveryAge that a source reports. It matches the default retention period of an SQS queue.
 const retention = 4 * 24 * time.Hour
 
-// Source returns a new source. Give each worker its own.
+// Source returns a new source that receives from q. Each worker needs its own source.
 func (q *Queue) Source() queue.Source {
 	return &source{q: q, caps: queue.Capabilities{
 		Name:               reconcilegroup.Memory(),
@@ -57,7 +57,7 @@ func (s *source) Receive(ctx context.Context, limit int) ([]*queue.Message, erro
 	}
 }
 
-// waitForChange returns when something changed or the next message becomes visible, if there is one.
+// waitForChange blocks until changed is closed, the time next is reached (if it is nonzero), or ctx is done.
 func waitForChange(ctx context.Context, changed <-chan struct{}, next time.Time) error {
 	var due <-chan time.Time
 	if !next.IsZero() {
@@ -73,7 +73,7 @@ func waitForChange(ctx context.Context, changed <-chan struct{}, next time.Time)
 	return ctx.Err()
 }
 
-// receipt names one delivery of one message of one queue.
+// receipt identifies a single delivery of a message.
 type receipt struct {
 	q          *Queue
 	id         string
@@ -137,7 +137,7 @@ func (s *source) Settle(_ context.Context, m *queue.Message, settlement queue.Se
 
 func (s *source) ack(m *queue.Message) error {
 	if r, ok := m.Receipt.(receipt); ok && r.q == s.q && s.q.isDeleted(r.id) {
-		return nil // acked before
+		return nil // already acked
 	}
 	return s.updateInFlight(m, s.q.removeLocked)
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// The function gets two messages with the same key, and sends one mail.
+// The function receives two messages with the same key and sends only one email.
 func ExampleSQS() {
 	mails := newFakeQueue("mails")
 	function := onlambda.SQS(mailConfig(mails)) // In a program: lambda.Start(onlambda.SQS(config))
@@ -32,11 +32,12 @@ func ExampleSQS() {
 	// <nil>
 }
 
-// A second function runs on a schedule. It fails if a queue invokes it, because Lambda would delete the messages.
+// Reconcile runs as a separate, scheduled function. It fails if a queue invokes it, because otherwise Lambda would
+// delete the unprocessed messages.
 func ExampleReconcile() {
 	mails := newFakeQueue("mails")
 	cfg := mailConfig(mails)
-	cfg.Reconciler.ScanInterval = time.Second // A table in memory can be scanned often, and in one piece.
+	cfg.Reconciler.ScanInterval = time.Second // An in-memory store is cheap to scan in full every second.
 	function := onlambda.Reconcile(cfg)
 
 	fmt.Println("from a schedule:", function(context.Background(), json.RawMessage(`{}`)))
@@ -61,7 +62,7 @@ func mailConfig(q fakeQueue) consumer.Config {
 	}
 }
 
-// A fakeQueue stands for an SQS queue and its event source mapping.
+// A fakeQueue simulates an SQS queue and its event source mapping.
 type fakeQueue struct {
 	client   *awssqs.Client
 	url, arn string

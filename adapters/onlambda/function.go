@@ -20,56 +20,59 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// An invocation ends in stages, so that each of our own calls returns in time, whichever service is silent:
+// An invocation winds down in stages, so that all of claimonce's own calls return before the Lambda timeout even if a
+// service stops responding:
 //
-//	7.0 s before the timeout   the contexts of handlers and lookup functions end
-//	2.0 s                      calls to the store, the sender and the blob store end
-//	1.2 s                      calls to the queue end
-//	1.0 s                      the function stops waiting, and flushes
-//	0.1 s                      it stops waiting for the flush
+//	7.0 s before the timeout   the contexts of handlers and lookup functions expire
+//	2.0 s                      calls to the store, the sender and the blob store time out
+//	1.2 s                      calls to the queue time out
+//	1.0 s                      the function stops waiting for its work and starts flushing
+//	0.1 s                      the function stops waiting for the flush
 const (
 	handlerMargin  = 7 * time.Second
 	storeMargin    = 2 * time.Second
-	settleTimeout  = detachedctx.BatchSettleTimeout // after the store's calls
+	settleTimeout  = detachedctx.BatchSettleTimeout // measured from the deadline for store calls
 	flushMargin    = time.Second
 	responseMargin = 100 * time.Millisecond
 
-	minInvocationTime = 9 * time.Second // A timeout of 10 s leaves a little less than that.
+	minInvocationTime = 9 * time.Second // A function with a 10 s timeout starts with slightly less than 10 s left.
 	flushTimeout      = 5 * time.Second
-	// maxInvocationTime is Lambda's limit. It applies to a caller without a deadline.
+	// maxInvocationTime is Lambda's maximum timeout. It applies when the caller's context has no deadline.
 	maxInvocationTime = 15 * time.Minute
 )
 
 var errInvocationTimeout = errors.New("onlambda: the invocation's time is over, " +
 	"and a call has ignored the end of its context")
 
-// vpcAdvice is for a service that does not respond.
+// vpcAdvice is appended to the error when a call to a service times out.
 const vpcAdvice = "a function in a VPC needs a NAT gateway, or an endpoint for SQS, DynamoDB and each other service " +
 	"that it calls"
 
-// SQS returns a function for lambda.Start that handles the batches of an event source mapping. If a setting is wrong,
-// each invocation fails and says why. The function is safe for concurrent invocations.
+// SQS returns a function for lambda.Start that handles batches from an SQS event source mapping. If a setting is
+// invalid, every invocation fails with an error that explains why. The function is safe for concurrent invocations.
 //
-// Lambda freezes the process between invocations, so pass a flush for each buffer of metrics, traces or audit entries.
-// They run in order at the end of each invocation, and an error fails it.
+// Lambda freezes the process between invocations, so pass a flush function for anything that buffers metrics, traces or
+// audit entries. These functions run in order at the end of each invocation, and an error from any of them fails the
+// invocation.
 //
 //	onlambda.SQS(tel.InstrumentConsumer(cfg), trail.Flush, meters.ForceFlush, traces.ForceFlush)
 //
-// For the default event of an EventBridge schedule, it does the work of [Reconcile], so one function can serve both.
+// When invoked with the default event of an EventBridge schedule, the function behaves like [Reconcile], so a single
+// Lambda function can serve both the queue and the schedule.
 func SQS(cfg consumer.Config, flush ...func(context.Context) error) func(context.Context, json.RawMessage) error {
 	return newLambdaHandler(cfg, flush).serve
 }
 
-// Reconcile returns a function for lambda.Start that a schedule should invoke every few minutes, with any input. The
-// arguments are those of [SQS].
+// Reconcile returns a function for lambda.Start that should be invoked on a schedule every few minutes, with any input.
+// It takes the same arguments as [SQS].
 //
-// It finds the unfinished operations whose message is gone, and looks them up or marks them as needing attention. It
-// also sends unsent outbox messages. If its time runs out, the next invocation goes on from there. See
-// [consumer.Consumer.Reconcile].
+// The function finds unfinished operations whose message is gone, and either looks up their outcome or marks them as
+// needing attention. It also sends any unsent outbox messages. If it runs out of time, the next invocation continues
+// where it left off. See [consumer.Consumer.Reconcile].
 func Reconcile(cfg consumer.Config, flush ...func(context.Context) error) func(context.Context, json.RawMessage) error {
 	f := newLambdaHandler(cfg, flush)
 	return func(ctx context.Context, event json.RawMessage) error {
-		if bytes.Contains(event, []byte(`"receiptHandle"`)) { // After a success, Lambda would delete the messages.
+		if bytes.Contains(event, []byte(`"receiptHandle"`)) { // Fail, or Lambda would delete the messages.
 			return fmt.Errorf("onlambda: %w: Reconcile got messages of a queue; use onlambda.SQS",
 				queue.ErrMisconfigured)
 		}
@@ -77,17 +80,17 @@ func Reconcile(cfg consumer.Config, flush ...func(context.Context) error) func(c
 	}
 }
 
-// A lambdaHandler holds what all invocations of a process share. Only leakGuard changes after newLambdaHandler.
+// A lambdaHandler holds the state shared by all invocations in a process. Only leakGuard changes after construction.
 //
 // Invariants:
 //
 //   - An invocation succeeds only if each of its messages is acked or dead-lettered, because Lambda then deletes them.
-//   - An invocation returns before its timeout, whichever call hangs.
-//   - Nothing of an invocation is left for Lambda to freeze. If something still runs, the process ends instead.
+//   - An invocation returns before its timeout, even if a call hangs.
+//   - An invocation leaves nothing running for Lambda to freeze. If something is still running, the process exits.
 type lambdaHandler struct {
 	source     lambdaCapableSource
 	consumer   *consumer.Consumer
-	configErr  error // why no invocation can work
+	configErr  error // set if the settings are invalid; fails every invocation
 	flushFuncs []func(context.Context) error
 	metrics    cloudWatchEmitter
 	leakGuard  leakedHandlerGuard
@@ -122,11 +125,12 @@ func newLambdaHandler(cfg consumer.Config, flush []func(context.Context) error) 
 	return f
 }
 
-// An invocationFunc is what one invocation does. leftRunning names a call that has outlived it, or is "".
+// An invocationFunc does the work of one invocation. leftRunning describes a call that is still running when the
+// function returns, and is empty if there is none.
 type invocationFunc func(context.Context) (leftRunning string, _ error)
 
-// runInvocation gives an invocationFunc its share of the time,
-// and makes sure that nothing is left for Lambda to freeze.
+// runInvocation calls do with deadlines derived from the invocation's timeout, runs the flush functions, and ensures
+// that nothing is left running for Lambda to freeze.
 func (h *lambdaHandler) runInvocation(ctx context.Context, do invocationFunc) error {
 	ctx, cancel := context.WithTimeout(ctx, maxInvocationTime)
 	defer cancel()
@@ -139,8 +143,8 @@ func (h *lambdaHandler) runInvocation(ctx context.Context, do invocationFunc) er
 	if h.configErr != nil {
 		return h.configErr
 	}
-	// ctx lasts for the whole invocation. working ends earlier, to stop the handlers. It carries a later, hard deadline
-	// for the calls that store their outcomes.
+	// While ctx lasts for the whole invocation, the working context expires earlier to stop the handlers. It also
+	// carries a later, hard deadline for the calls that store their outcomes.
 	working, stop := context.WithDeadline(ctx, deadline.Add(-handlerMargin))
 	defer stop()
 	working = detachedctx.WithHardDeadline(working, deadline.Add(-storeMargin))
@@ -152,7 +156,7 @@ func (h *lambdaHandler) runInvocation(ctx context.Context, do invocationFunc) er
 		return err
 	})
 	leftRunning := "a callback, or a call to the store or the source,"
-	if !errors.Is(err, errInvocationTimeout) { // Otherwise the work still runs, and may yet write to reported.
+	if !errors.Is(err, errInvocationTimeout) { // After a timeout, do may still write to reported.
 		leftRunning = reported
 	}
 	flushErr := runWithDeadline(deadline.Add(-responseMargin), func() error { return h.flushAll(ctx, deadline) })
@@ -180,10 +184,11 @@ func runWithDeadline(deadline time.Time, f func() error) error {
 	}
 }
 
-// flushAll gives each flush an equal share of the remaining time, and goes on after an error.
+// flushAll calls each flush function with an equal share of the remaining time, so that one that times out cannot
+// starve the others. It continues after an error.
 func (h *lambdaHandler) flushAll(ctx context.Context, deadline time.Time) (errs error) {
 	for i, flush := range h.flushFuncs {
-		share := (time.Until(deadline) - 2*responseMargin) / time.Duration(len(h.flushFuncs)-i) // One may hang.
+		share := (time.Until(deadline) - 2*responseMargin) / time.Duration(len(h.flushFuncs)-i)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(share, flushTimeout))
 		if err := safecall.RunErrInGoroutine(func() error { return flush(ctx) }); err != nil {
 			errs = errors.Join(errs, fmt.Errorf("onlambda: flush %d of %d: %w", i+1, len(h.flushFuncs), err))
@@ -193,7 +198,7 @@ func (h *lambdaHandler) flushAll(ctx context.Context, deadline time.Time) (errs 
 	return errs
 }
 
-// reconcile is the [invocationFunc] of an invocation by a schedule.
+// reconcile is the [invocationFunc] for scheduled invocations.
 func (h *lambdaHandler) reconcile(ctx context.Context) (leftRunning string, _ error) {
 	err := h.consumer.Reconcile(ctx)
 	health := h.consumer.Health()
@@ -206,7 +211,7 @@ func (h *lambdaHandler) reconcile(ctx context.Context) (leftRunning string, _ er
 	return "", withVPCAdvice(err)
 }
 
-// withVPCAdvice says what to check if err is that of a service that has not responded.
+// withVPCAdvice appends vpcAdvice to err if err is a timeout.
 func withVPCAdvice(err error) error {
 	if !errors.Is(err, context.DeadlineExceeded) {
 		return err
@@ -214,28 +219,30 @@ func withVPCAdvice(err error) error {
 	return fmt.Errorf("%w; the service did not respond: %s", err, vpcAdvice)
 }
 
-// idleExitDelay lets the runtime send the last invocation's response before an idle process ends.
+// idleExitDelay gives the runtime time to send the last invocation's response before an idle process exits.
 const idleExitDelay = time.Second
 
-// A leakedHandlerGuard ends the process if an invocation has left something running.
+// A leakedHandlerGuard terminates the process if an invocation leaves something running.
 //
-// Ordinary Lambda gives a process one invocation at a time, and freezes it in between. A frozen handler loses its
-// lease, and could pay after its operation has run again. So an invocation that is alone ends the process at once.
+// Standard Lambda runs one invocation at a time in a process and freezes the process in between. A frozen handler loses
+// its lease and could make a payment after its operation has been retried. The guard therefore exits immediately if no
+// other invocation is running.
 //
-// Lambda Managed Instances run several invocations in a process, and never freeze it. An exit would cut the others off
-// between an effect and its record. There the handler keeps its lease, as in a container, until the process is idle.
+// Lambda Managed Instances run several invocations concurrently in a process and never freeze it. Exiting there could
+// interrupt other invocations after a side effect but before it is recorded, so the guard waits until the process is
+// idle. Until then, the leaked handler keeps its lease, as it would in a container.
 // https://docs.aws.amazon.com/lambda/latest/dg/lambda-managed-instances-execution-environment.html
 type leakedHandlerGuard struct {
 	exit func(why error)
 
-	mu          sync.Mutex // It is held during the exit, so that no invocation begins.
-	invocations int        // running now
-	exitReason  error      // why the process must end as soon as it is idle, or nil
+	mu          sync.Mutex // held while exiting, so that no new invocation can begin
+	invocations int        // number of invocations in progress
+	exitReason  error      // why the process must exit as soon as it is idle, or nil
 }
 
 func exitNow(why error) {
 	fmt.Fprintln(os.Stderr, why)
-	os.Exit(1) // A panic could be recovered.
+	os.Exit(1) // Exit rather than panic, because a panic could be recovered.
 }
 
 func (g *leakedHandlerGuard) beginInvocation() {
@@ -244,8 +251,8 @@ func (g *leakedHandlerGuard) beginInvocation() {
 	g.invocations++
 }
 
-// endInvocation ends an invocation. leftRunning names what has outlived it, or is "".
-// It returns an error only in tests, whose exit function does not end the process.
+// endInvocation records the end of an invocation. leftRunning describes a call that outlived the invocation, and is
+// empty if there is none. An error is returned only in tests, where the exit function does not terminate the process.
 func (g *leakedHandlerGuard) endInvocation(leftRunning string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
