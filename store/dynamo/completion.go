@@ -13,16 +13,16 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Tx commits your writes in one transaction with the operation's completion. Call it in the handler, once or several
-// times. If the handler returns an error, nothing is written.
+// Tx adds your writes to the transaction that marks the operation as completed. Call it from the handler, as many times
+// as you need. If the handler returns an error, none of the writes are applied.
 //
 //	err := dynamo.Tx(op, types.TransactWriteItem{Update: addToBalance})
 //
-// If these writes are the handler's only side effect, set [dedupe.Config].Transactional. [dedupe.AtLeastOnce] is then
-// exactly once.
+// If these writes are the handler's only side effect, set [dedupe.Config].Transactional. They then take effect exactly
+// once, even with [dedupe.AtLeastOnce].
 //
-// If the handler also calls a provider, keep that provider's recovery, leave Transactional unset, and call Tx after the
-// last step. See docs/side-effects.md.
+// If the handler also calls a provider, keep the recovery strategy that you chose for that provider, leave
+// Transactional unset, and call Tx after the last step. See docs/side-effects.md.
 //
 // DynamoDB evaluates the writes only after the handler has returned, so handle a failed condition with
 // [dedupe.Operation.OnRejected]. Tx itself fails with [store.ErrMisconfigured] unless the client's store is or embeds a
@@ -42,7 +42,7 @@ func Tx(op *dedupe.Operation, writes ...types.TransactWriteItem) error {
 	})
 }
 
-// A transactionWriter is a [Store], or a wrapper that passes [Store.CompareAndSwapWith] on.
+// A transactionWriter is a [Store] or a wrapper that forwards [Store.CompareAndSwapWith].
 type transactionWriter interface {
 	CompareAndSwapWith(
 		ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
@@ -58,7 +58,7 @@ func transactionalStoreOf(records store.Store) (transactionWriter, error) {
 		"use a *dynamo.Store, or a wrapper that embeds *dynamo.Store in place of store.Store", records))
 }
 
-// A pendingTransaction is a [store.Transaction]: the writes that wait for the operation's completion.
+// A pendingTransaction is a [store.Transaction] that buffers a handler's writes until the operation completes.
 type pendingTransaction struct {
 	store  transactionWriter
 	writes []types.TransactWriteItem
@@ -70,20 +70,21 @@ func (t pendingTransaction) CompareAndSwap(
 	return t.store.CompareAndSwapWith(ctx, key, expect, next, t.writes)
 }
 
-// Discard has nothing to do, because only CompareAndSwap calls DynamoDB.
+// Discard is a no-op, because nothing is sent to DynamoDB until CompareAndSwap is called.
 func (pendingTransaction) Discard(context.Context) {}
 
 // SendTx commits your writes and the messages in one transaction, and then sends the messages. It returns nil once the
 // transaction is committed, even if sending fails, so also run an [outbox.Relay]. Inside a handler, use [Tx] and
 // [outbox.Send] instead.
 //
-// Each message needs a Key, which its worker claims: usually key.ID. Set its Operation to the worker's operation name,
-// and give key a different one, so that producer and worker don't share a record.
+// Each message needs a Key, usually key.ID, for the receiving worker to claim. Set the message's Operation to that
+// worker's operation name, and use a different name for key.Operation so that the producer and the worker don't share a
+// record.
 //
-// key names this transaction, so it is safe to call SendTx again after any error. If key was used within the client's
-// Window, nothing is written. The error then wraps [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages
-// differ, or [dedupe.ErrTerminated]. See [outbox.Stage] and [Store.CompareAndSwapWith] for the other errors and the
-// limits.
+// key is the transaction's idempotency key, so it is safe to call SendTx again after any error. If key was already used
+// within the client's Window, nothing is written and the error wraps [outbox.ErrDuplicate], [dedupe.ErrKeyReuse] (if
+// the messages differ) or [dedupe.ErrTerminated]. See [outbox.Stage] and [Store.CompareAndSwapWith] for other errors
+// and limits.
 func SendTx(
 	ctx context.Context, client *dedupe.Client, writes []types.TransactWriteItem,
 	key store.Key, messages ...store.OutboxMessage,

@@ -14,10 +14,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file turns a [store.Record] into a DynamoDB item. decode.go does the reverse. Times and durations are in
-// milliseconds. Unset fields are left out to keep items small, but an empty slice or map differs from nil.
+// This file encodes a [store.Record] as a DynamoDB item; decode.go does the reverse. Times (except the expiry) and
+// durations are stored in milliseconds. Unset fields are omitted to keep items small, but an empty slice or map is
+// stored so that it can be distinguished from nil.
 
-// encodeRecord makes the item of a record, for the table that Setup creates. [layout.encode] fits it to any table.
+// encodeRecord converts a record to an item for a table created by Setup. [layout.encode] adapts the item to other
+// tables.
 func encodeRecord(rec *store.Record) (item, error) {
 	const usualTexts, usualNumbers = 14, 12
 	e := itemEncoder{
@@ -27,7 +29,7 @@ func encodeRecord(rec *store.Record) (item, error) {
 	it := make(item, usualTexts+usualNumbers)
 	e.putFields(it, recordFields, rec)
 	it[attrID] = e.text(rec.Key.StoreID())
-	if rec.Schema == 0 { // The conditions of writes compare the schema, so it is never left out.
+	if rec.Schema == 0 { // Write conditions compare the schema version, so store it even if it is zero.
 		it[attrSchema] = e.number(0)
 	}
 	if shard := indexShard(rec); shard != "" {
@@ -43,14 +45,14 @@ func encodeRecord(rec *store.Record) (item, error) {
 	return it, nil
 }
 
-// An itemEncoder makes the values of one item. It keeps texts and numbers in two slices, because a separate allocation
-// for each would make up most of a write's allocations.
+// An itemEncoder builds the attribute values of one item. It takes string and number values from two preallocated
+// slices, because allocating them individually would account for most of a write's allocations.
 type itemEncoder struct {
 	texts   []types.AttributeValueMemberS
 	numbers []types.AttributeValueMemberN
 }
 
-// putFields adds the fields of the struct that from points to.
+// putFields encodes a struct's fields into the item, skipping those that are unset. from must point to the struct.
 func (e *itemEncoder) putFields(it item, fields []storedField, from any) {
 	v := reflect.ValueOf(from).Elem()
 	for _, f := range fields {
@@ -65,7 +67,7 @@ func isUnset(v reflect.Value) bool {
 		return v.IsZero()
 	}
 	t, isTime := reflect.TypeAssert[time.Time](v)
-	return isTime && t.IsZero() // A zero time can have a location.
+	return isTime && t.IsZero() // v.IsZero would miss a zero time that has a location.
 }
 
 func (e *itemEncoder) value(v reflect.Value) types.AttributeValue {
@@ -100,7 +102,7 @@ func (e *itemEncoder) value(v reflect.Value) types.AttributeValue {
 	case *[]store.OutboxMessage:
 		return e.messages(*p)
 	}
-	panic("dynamo: no format for " + v.Type().String()) // A test encodes every field.
+	panic("dynamo: no format for " + v.Type().String()) // Unreachable: a test encodes every field.
 }
 
 func (e *itemEncoder) nested(fields []storedField, from any) types.AttributeValue {
@@ -133,7 +135,8 @@ func (e *itemEncoder) number(v int64) types.AttributeValue {
 	return &e.numbers[len(e.numbers)-1]
 }
 
-// encodeStringMap makes the list name, value, name, value, …, because a DynamoDB map could not hold every name.
+// encodeStringMap encodes m as a list of alternating names and values, because not every Go string is a valid key in a
+// DynamoDB map.
 func encodeStringMap(m map[string]string) types.AttributeValue {
 	list := make([]types.AttributeValue, 0, 2*len(m))
 	for _, name := range slices.Sorted(maps.Keys(m)) {
@@ -142,8 +145,8 @@ func encodeStringMap(m map[string]string) types.AttributeValue {
 	return &types.AttributeValueMemberL{Value: list}
 }
 
-// stringOrBinaryValue stores invalid UTF-8 as bytes, because the SDK would silently replace it with U+FFFD. Headers and
-// error texts may hold anything.
+// stringOrBinaryValue encodes v as a string, or as binary if it is not valid UTF-8. Headers and error messages can
+// contain arbitrary bytes, and the SDK would silently replace invalid ones with U+FFFD.
 func stringOrBinaryValue(v string) types.AttributeValue {
 	if !utf8.ValidString(v) {
 		return &types.AttributeValueMemberB{Value: []byte(v)}

@@ -19,7 +19,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// emulator returns a client of an empty DynamoDB in this process.
+// emulator returns a client for an empty, in-process DynamoDB emulator.
 func emulator() *dynamodb.Client {
 	return dynamodb.NewFromConfig(aws.Config{
 		Region: "eu-central-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
@@ -27,7 +27,7 @@ func emulator() *dynamodb.Client {
 	})
 }
 
-// emulatedTables makes the table of records, and the application's own table "books".
+// emulatedTables creates the records table and an application table named "books" on a new emulator.
 func emulatedTables(ctx context.Context) (*dynamodb.Client, *dynamo.Store) {
 	client := emulator()
 	_, setupErr := dynamo.Setup(ctx, client, "claimonce")
@@ -44,7 +44,7 @@ func emulatedTables(ctx context.Context) (*dynamodb.Client, *dynamo.Store) {
 	return client, records
 }
 
-// This example creates a table on an in-process emulator and requests one refund twice.
+// This example creates a table on an in-process emulator and requests the same refund twice.
 func Example() {
 	ctx := context.Background()
 	client := emulator() // On AWS, use dynamodb.NewFromConfig.
@@ -78,15 +78,15 @@ func Example() {
 	// re_1 skipped: true
 }
 
-// Table needs AWS, so this example is only compiled.
+// This example requires AWS, so it is compiled but not run.
 func ExampleTable() {
 	records := dynamo.Table("claimonce")
-	if err := records.Check(context.Background()); err != nil { // A consumer does this by itself.
+	if err := records.Check(context.Background()); err != nil { // A consumer does this automatically.
 		log.Fatal(err)
 	}
 }
 
-// Setup is safe to run at each deploy.
+// Setup is safe to run on every deploy.
 func ExampleSetup() {
 	client := emulator()
 	for range 2 {
@@ -101,7 +101,7 @@ func ExampleSetup() {
 	// created: false problems: []
 }
 
-// A misspelled table is found at the start, and not by the first request.
+// Check catches a misspelled table name at startup, before the first request fails.
 func ExampleStore_Check() {
 	ctx := context.Background()
 	client, _ := emulatedTables(ctx)
@@ -117,7 +117,7 @@ func ExampleStore_Check() {
 	// claim-once needs attention: true
 }
 
-// A failover activates the new region. The client in the old region may then only read.
+// To fail over, activate the new region. Clients in the old region then become read-only.
 func ExampleStore_Activate() {
 	ctx := context.Background()
 	client, oldRegion := emulatedTables(ctx)
@@ -137,7 +137,7 @@ func ExampleStore_Activate() {
 func ExampleStore_Purge() {
 	ctx := context.Background()
 	_, records := emulatedTables(ctx)
-	// The hour allows for wrong clocks.
+	// Subtract an hour to allow for clock skew.
 	purge := store.PurgeRequest{ExpiredBy: time.Now().Add(-time.Hour), DryRun: true}
 	expired := 0
 	for {
@@ -155,7 +155,7 @@ func ExampleStore_Purge() {
 	// Output: expired: 0
 }
 
-// A job saves a payout and orders it in one transaction. Its second run changes nothing.
+// A job saves a payout and enqueues a message for it in one transaction. Running the job again has no effect.
 func ExampleSendTx() {
 	ctx := context.Background()
 	_, records := emulatedTables(ctx)

@@ -12,8 +12,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// This example books an amount in the application's own table. The entry, the balance and the completion form one
-// transaction, so a failed attempt leaves nothing behind and a retry is safe.
+// This example posts a ledger entry to the application's own table. The entry, the balance update and the operation's
+// completion are committed in one transaction, so a failed attempt leaves nothing behind and is safe to retry.
 func ExampleTx() {
 	ctx := context.Background()
 	_, records := emulatedTables(ctx) // On AWS, use dynamo.Table("claimonce").
@@ -35,7 +35,7 @@ func ExampleTx() {
 	// skipped: true
 }
 
-// book only describes the writes. It returns the entry's id.
+// book adds the writes to the operation's transaction without executing them. It returns the entry's id.
 func book(op *dedupe.Operation, account, amount string) (string, error) {
 	text := func(s string) types.AttributeValue { return &types.AttributeValueMemberS{Value: s} }
 	id := "entry#" + op.Key().StoreID()

@@ -13,11 +13,12 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// A timed store reports how long its calls take. It embeds *dynamo.Store, because store.Store has no transactions.
+// timed is a store wrapper that reports how long each call takes. It embeds *dynamo.Store because the store.Store
+// interface does not support transactions.
 type timed struct {
 	*dynamo.Store
 
-	observe func(call string, took time.Duration) // It is called concurrently.
+	observe func(call string, took time.Duration) // must be safe for concurrent use
 }
 
 func (t timed) since(call string, start time.Time) { t.observe(call, time.Since(start)) }
@@ -34,7 +35,7 @@ func (t timed) CompareAndSwap(
 	return t.Store.CompareAndSwap(ctx, key, expect, next)
 }
 
-// CompareAndSwapWith commits the writes of dynamo.Tx. They don't pass through the wrapper's CompareAndSwap.
+// CompareAndSwapWith commits the writes passed to dynamo.Tx, which bypass the wrapper's CompareAndSwap.
 func (t timed) CompareAndSwapWith(
 	ctx context.Context, key store.Key, expect store.Precondition, next store.Record, with []types.TransactWriteItem,
 ) (store.Record, error) {
@@ -42,7 +43,8 @@ func (t timed) CompareAndSwapWith(
 	return t.Store.CompareAndSwapWith(ctx, key, expect, next, with)
 }
 
-// Describe replaces the capability List, because claimonce would never call a method List of the wrapper.
+// Describe wraps the List capability. Adding a List method to the wrapper would not work, because claimonce only calls
+// the function that Describe returns.
 func (t timed) Describe() store.Capabilities {
 	caps := t.Store.Describe()
 	list := caps.List
@@ -53,7 +55,7 @@ func (t timed) Describe() store.Capabilities {
 	return caps
 }
 
-// A wrapper times the reads, writes, transactions and lists of a store.
+// This example wraps a store to time its reads, writes, transactions and List calls.
 func ExampleStore_wrapper() {
 	ctx := context.Background()
 	_, table := emulatedTables(ctx) // On AWS, use dynamo.Table("claimonce").

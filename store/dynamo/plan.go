@@ -8,24 +8,24 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// addedTTLAttribute is the TTL attribute for a table that we have not created. Another program's items, even future
-// ones, may have an expires_at, but none has this name.
+// addedTTLAttribute is the attribute used when enabling TTL on an existing table. It is not expires_at, because another
+// program might use that name, now or later, and DynamoDB would then delete that program's items.
 const addedTTLAttribute = "claimonce_ttl"
 
-// A SetupPlan says what a table lacks, so that an operator can agree before the table is changed.
+// A SetupPlan describes the changes that a table needs, so that an operator can approve them before they are applied.
 type SetupPlan struct {
-	// Changes lists what Apply adds to an existing table, such as "index attention". It is empty if the table lacks
-	// nothing, cannot hold records, or does not exist.
+	// Changes lists what Apply will add to an existing table, such as "index attention". It is empty if the table needs
+	// no changes, cannot hold records, or does not exist.
 	Changes []string
-	// Notes has the consequences of the changes. Show them together.
+	// Notes explains the consequences of the changes. Display it along with Changes.
 	Notes []string
 
 	store *Store
 	parts tableParts
 }
 
-// PlanSetup previews the setup of a table, and changes nothing. Unlike [Setup], the plan also switches TTL on for an
-// existing table. It uses the attribute claimonce_ttl, so that no other program's item expires.
+// PlanSetup previews the setup of a table without modifying it. Unlike [Setup], the plan also enables TTL on an
+// existing table. It uses the claimonce_ttl attribute so that other programs' items do not expire.
 func PlanSetup(ctx context.Context, client *dynamodb.Client, table string) (*SetupPlan, error) {
 	s, err := New(client, table, Config{})
 	if err != nil {

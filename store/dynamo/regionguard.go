@@ -11,57 +11,61 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Each replica of a global table decides a conditional write alone, so two regions could both claim one key and pay
-// twice. One item of the table therefore names the active region, the only one that may write: see region.go. This file
-// caches the status (whether this client's region may write), and checks it before writes.
+// Each replica of a global table evaluates conditional writes independently, so two regions could claim the same key
+// and pay twice. To prevent that, only the table's active region may write; see region.go. This file caches the region
+// status (whether this client's region may write) and checks it before writes.
 
 const (
-	// regionCheckInterval is how soon a running process notices a failover. It costs one read in that time.
+	// regionCheckInterval is how long the region status is cached, which determines how quickly a running process
+	// notices a failover. Each refresh costs one read.
 	regionCheckInterval = time.Minute
-	// maxRegionStatusAge is how long a status may stand in for reads that fail.
+	// maxRegionStatusAge is how long a cached status remains usable if it cannot be refreshed.
 	maxRegionStatusAge = 5 * time.Minute
-	// regionRetryInterval is the pause after a read that failed.
+	// regionRetryInterval is the delay before a failed refresh is retried.
 	regionRetryInterval = 5 * time.Second
-	// minFailedReadDuration is how long a read must have lasted before the end of its context counts as the
-	// table's failure.
+	// minFailedReadDuration is how long a read must run before a context error is blamed on DynamoDB rather than on a
+	// caller that gave up early.
 	minFailedReadDuration = 500 * time.Millisecond
 )
 
 const warnRegionUnreadable = "its active region cannot be read, " +
 	"so writes will stop five minutes after the last good read"
 
-// An activeRegionGuard keeps a store from writing outside the table's active region. It sits in the store, because the
-// HTTP middleware, dedupe.Do and operators write without calling [Store.Check].
+// An activeRegionGuard prevents a store from writing outside the table's active region. It is part of the store's write
+// path because the HTTP middleware, dedupe.Do and operator tools write without calling [Store.Check].
 //
 // Invariants:
-//   - No write is sent before the status has been read. Only a local server is trusted without one.
-//   - A read that fails keeps the last status, or one throttled read would stop all payments. While reads keep
-//     failing, only the write that reads waits for the response.
-//   - No status counts after maxRegionStatusAge. A region's outage both fails the read and causes the failover, so a
-//     process with an older status knows no more than a new one.
-//   - An attempt that was claimed here may write until it ends. Its side effect happens anyway, and must be recorded.
+//   - No write is sent until the region status has been read, except to a local server.
+//   - If a refresh fails, the cached status stays in effect; otherwise one throttled read would stop all payments.
+//     While refreshes keep failing, only the write that triggers a refresh waits for it.
+//   - A status older than maxRegionStatusAge is never used. The same regional outage that makes refreshes fail may also
+//     have prompted a failover, so a status that old cannot be trusted.
+//   - An attempt that this process claimed may keep writing until it finishes, because its side effect happens
+//     regardless and must be recorded.
 type activeRegionGuard struct {
-	last        atomic.Pointer[cachedRegionStatus] // nil before the first
-	refreshLock chan struct{}                      // lets one caller read for all
+	last        atomic.Pointer[cachedRegionStatus] // nil until the status is first read
+	refreshLock chan struct{}                      // ensures that only one caller at a time refreshes the status
 }
 
-// A cachedRegionStatus is never changed, only replaced.
+// A cachedRegionStatus is an immutable cache entry.
 type cachedRegionStatus struct {
 	regionWriteStatus
 
-	fetchedAt  time.Time // of the read that gave the status
+	fetchedAt  time.Time // when the status was read
 	refreshAt  time.Time // when the next read is due
-	readFailed bool      // The last read has failed, so the status comes from an earlier one.
+	readFailed bool      // whether the latest read failed, leaving an older status in place
 }
 
 func newActiveRegionGuard() *activeRegionGuard {
 	return &activeRegionGuard{refreshLock: make(chan struct{}, 1)}
 }
 
-// wallNow leaves out the monotonic clock, which may stand still while Lambda is frozen.
+// wallNow returns the current time without a monotonic clock reading, because the monotonic clock may stop while a
+// Lambda function is frozen.
 func wallNow() time.Time { return time.Now().Round(0) }
 
-// withRegionGuard makes a write, if this region may make it. write returns a record only with a conflict.
+// withRegionGuard calls write if this region is active or the write belongs to an attempt that this process claimed.
+// write returns a record only when it reports a conflict.
 func (s *Store) withRegionGuard(ctx context.Context, write func() (*store.Record, error)) (*store.Record, error) {
 	if !engine.IsOwnerWrite(ctx) {
 		if err := s.checkRegionActive(ctx); err != nil {
@@ -85,7 +89,7 @@ func (s *Store) checkRegionActive(ctx context.Context) error {
 	return nil
 }
 
-// refreshRegionStatus reads the active region, unless another caller has done so meanwhile.
+// refreshRegionStatus reads the active region and updates the cache, unless another caller has just done so.
 func (s *Store) refreshRegionStatus(ctx context.Context) error {
 	if s.emulated && s.regionGuard.last.Load() == nil {
 		return nil
@@ -101,7 +105,8 @@ func (s *Store) refreshRegionStatus(ctx context.Context) error {
 	began := time.Now()
 	v, err := s.fetchRegionStatus(ctx, s.describeTable)
 	if err != nil {
-		// A caller that gives up early says nothing about the table, and must not let others write unchecked.
+		// If the caller gave up early, the error is no evidence of a DynamoDB failure. Don't extend the stale status in
+		// that case, because doing so would let other callers write without checking the region.
 		cutShort := ctx.Err() != nil && time.Since(began) < min(minFailedReadDuration, s.cfg.CallTimeout/2)
 		if last.isUsableAsFallback() && !cutShort {
 			s.keepStaleRegionStatus(ctx, last, err)
@@ -115,7 +120,8 @@ func (s *Store) refreshRegionStatus(ctx context.Context) error {
 	return nil
 }
 
-// keepStaleRegionStatus keeps the last status a little longer. It warns once for each run of failed reads.
+// keepStaleRegionStatus extends the cached status by regionRetryInterval after a failed read. It logs a warning only
+// for the first of several consecutive failures.
 func (s *Store) keepStaleRegionStatus(ctx context.Context, last *cachedRegionStatus, cause error) {
 	kept := *last
 	kept.refreshAt = wallNow().Add(regionRetryInterval)
@@ -125,12 +131,14 @@ func (s *Store) keepStaleRegionStatus(ctx context.Context, last *cachedRegionSta
 	}
 }
 
-// updateRegionStatus keeps the status of a read, and returns it as it applies to this process.
+// updateRegionStatus caches and returns a newly read status. If this process was already allowed to write,
+// errNoActiveRegion is downgraded to a warning.
 func (s *Store) updateRegionStatus(v regionWriteStatus) regionWriteStatus {
 	g := s.regionGuard
 	if last := g.last.Load(); last.allowsWrites() && errors.Is(v.writeErr, errNoActiveRegion) {
-		// The table got a replica while this process ran, and nobody has named an active region yet. Processes that
-		// start in the new region refuse to write, unless they are denied DescribeTable. So this one may go on.
+		// A replica was added while this process was running, and no active region has been set yet. This process can
+		// continue, because processes that start in the new region refuse to write (unless they lack DescribeTable
+		// permission).
 		v = regionWriteStatus{warning: warnNoActiveRegion + ": in this region, run " + s.commandLine("table activate")}
 	}
 	now := wallNow()
@@ -145,7 +153,8 @@ func (g *activeRegionGuard) invalidate() {
 	}
 }
 
-// lockRefresh waits until no other caller reads. It gives up at once if the other's read is likely to fail too.
+// lockRefresh acquires refreshLock. If the lock is held and a refresh failed recently, it gives up instead of waiting,
+// because the refresh in progress is likely to fail too.
 func (g *activeRegionGuard) lockRefresh(ctx context.Context) (taken bool, _ error) {
 	if g.last.Load().failedRecently() {
 		select {
@@ -166,21 +175,22 @@ func (g *activeRegionGuard) lockRefresh(ctx context.Context) (taken bool, _ erro
 // allowsWrites reports whether the status allows writes, whatever its age. A nil status does not.
 func (s *cachedRegionStatus) allowsWrites() bool { return s != nil && s.writeErr == nil }
 
-// isUsableAsFallback reports whether a write may rely on the status if a read fails. A nil status never counts.
+// isUsableAsFallback reports whether the status is recent enough to use when a refresh fails. It is false if s is nil.
 func (s *cachedRegionStatus) isUsableAsFallback() bool {
 	return s != nil && time.Since(s.fetchedAt).Abs() <= maxRegionStatusAge
 }
 
-// isFresh reports whether a write needs no read.
+// isFresh reports whether the status can be used without a refresh.
 func (s *cachedRegionStatus) isFresh() bool {
 	if !s.isUsableAsFallback() {
 		return false
 	}
 	left := time.Until(s.refreshAt)
-	return left > 0 && left <= regionCheckInterval // More time is left only after the clock was set back.
+	return left > 0 && left <= regionCheckInterval // A larger value means that the clock was set back.
 }
 
-// failedRecently is false for an old failure, because an idle or frozen process may have missed a failover since.
+// failedRecently reports whether the latest refresh failed a short time ago. It ignores older failures, because an idle
+// or frozen process may have missed a failover since then.
 func (s *cachedRegionStatus) failedRecently() bool {
 	return s.isUsableAsFallback() && s.readFailed && time.Since(s.refreshAt).Abs() <= regionCheckInterval
 }

@@ -1,4 +1,4 @@
-// Package memstore is an in-memory [store.Store] for tests and experiments. Its records are lost when the process ends.
+// Package memstore is an in-memory [store.Store] for tests and experiments. Records are lost when the process exits.
 //
 //	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 //

@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A test looks at the records, and deletes one as if its window had ended.
+// This example inspects the stored records and deletes one to simulate its expiry.
 func Example() {
 	records := memstore.New()
 	client, err := dedupe.NewClient(records, dedupe.Config{})

@@ -19,12 +19,12 @@ import (
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
-// The examples without an output need a PostgreSQL server, so they are only compiled.
+// The examples without an Output comment require a PostgreSQL server, so they are compiled but not run.
 
 func ExampleDatabase() {
 	ctx := context.Background()
 	records := postgres.Database(os.Getenv("DATABASE_URL"))
-	if err := records.Check(ctx); err != nil { // A consumer does this by itself.
+	if err := records.Check(ctx); err != nil { // A consumer does this automatically.
 		log.Fatal(err)
 	}
 	go records.RunSweeper(ctx, nil) // PostgreSQL has no TTL.
@@ -43,7 +43,7 @@ func ExampleMigrate() {
 	log.Println("added:", added)
 }
 
-// Your own migration tool applies these files, in the order of their names.
+// If you use your own migration tool, apply these files in filename order.
 func ExampleMigrations() {
 	names, err := fs.Glob(postgres.Migrations(), "*.sql")
 	if err != nil {
@@ -95,7 +95,7 @@ func ExampleSQLTx() {
 	log.Println(reply.Value, err)
 }
 
-// A job saves a payout and orders it in one transaction.
+// A job saves a payout and enqueues a message for it in one transaction.
 func ExampleSendTx() {
 	ctx := context.Background()
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
@@ -128,7 +128,7 @@ func ExampleSendTx() {
 	}
 }
 
-// The same job with database/sql.
+// A job saves a payout and enqueues a message for it in one database/sql transaction.
 func ExampleSendSQLTx() {
 	ctx := context.Background()
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
@@ -148,7 +148,7 @@ func ExampleSendSQLTx() {
 		if err != nil {
 			return err
 		}
-		defer func() { _ = tx.Rollback() }() // It does nothing after a commit.
+		defer func() { _ = tx.Rollback() }() // Rollback is a no-op after Commit.
 		message := store.OutboxMessage{To: "payouts", Operation: "payout", Key: key.ID}
 		if err := postgres.SendSQLTx(ctx, client, tx, key, message); err != nil {
 			return err

@@ -18,12 +18,13 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
-// This file finds records without knowing their keys. Partial indexes serve two queries: operations that may need a
-// reconciler or an operator (needs_attention), and outbox messages that wait to be published (awaits_relay). Any other
-// query pages through the whole table. As in DynamoDB's parallel Scan, it can be split into segments: ranges of ids.
+// This file lists records. Partial indexes serve two queries: operations that may need a reconciler or an operator
+// (needs_attention), and outbox messages that are waiting to be published (awaits_relay). Any other query pages through
+// the whole table and, like DynamoDB's parallel Scan, can be split into segments, each covering a range of ids.
 
-// List serves [store.Capabilities] with one query. A page has up to 1,000 rows by default. It leaves out records that
-// are corrupt or of a newer schema. It does not wait for a standby, so load a record before you act on it.
+// List returns one page of records, using a single query; see [store.Capabilities]. The default page size is 1,000
+// rows. Records that are corrupt or have a newer schema version are omitted. List does not wait for replication to a
+// standby, so load a record before you act on it.
 func (s *Store) List(ctx context.Context, q store.Query) (store.Page, error) {
 	p := pageQuery{afterID: q.Cursor, limit: q.Limit, selectExpr: "record - 'result'"}
 	switch {
@@ -48,7 +49,7 @@ func (s *Store) List(ctx context.Context, q store.Query) (store.Page, error) {
 	return found, wrapError("list", err)
 }
 
-// listFullRecords serves a query for full records.
+// listFullRecords handles a query that has Full set.
 func (s *Store) listFullRecords(ctx context.Context, q store.Query) (store.Page, error) {
 	var states []string
 	for _, state := range q.States {
@@ -57,7 +58,7 @@ func (s *Store) listFullRecords(ctx context.Context, q store.Query) (store.Page,
 	found, err := s.readPage(ctx, pageQuery{
 		afterID: q.Cursor, limit: q.Limit, segment: q.Segment, totalSegments: q.TotalSegments,
 		onCorrupt: q.OnUnreadable, args: []any{states, timeOrNull(q.ClaimedBefore)},
-		// NULL matches all.
+		// An unset filter is passed as NULL and matches every row.
 		selectExpr: `CASE WHEN (state = ANY ($4) AND claimed_at < $5) IS NOT FALSE THEN record END`,
 	})
 	return found, wrapError("list", err)
@@ -68,7 +69,8 @@ func (s *Store) listFullRecords(ctx context.Context, q store.Query) (store.Page,
 func (s *Store) Size(ctx context.Context) (size store.TableSize, err error) {
 	name, err := s.table.FullName(ctx)
 	if err == nil {
-		// The live count starts at 0 after a crash, a restore or a failover. That of the last ANALYZE survives.
+		// The live tuple count resets to 0 after a crash, restore or failover, but reltuples keeps the count from the
+		// last ANALYZE.
 		const statement = `SELECT greatest(pg_stat_get_live_tuples(oid), reltuples::bigint)
 			FROM pg_class WHERE oid = $1::text::regclass`
 		err = pgtable.ScanRow(ctx, s.table.Reader(), statement, []any{name}, &size.Records)
@@ -76,14 +78,14 @@ func (s *Store) Size(ctx context.Context) (size store.TableSize, err error) {
 	return size, wrapError("size", err)
 }
 
-// A pageQuery is a run of rows in the order of their ids.
+// A pageQuery selects one page of rows, ordered by id.
 type pageQuery struct {
-	afterID                string // the last id of the page before, in hexadecimal
+	afterID                string // the last id of the previous page, in hexadecimal
 	limit                  int
 	segment, totalSegments int
-	where                  string // SQL: the rows to read, if not all; it needs an index, so that limit bounds the work
-	selectExpr             string // SQL: what to return of a row, or NULL to skip it
-	args                   []any  // from $4 on
+	where                  string // optional SQL filter; must be backed by an index so that limit bounds the work
+	selectExpr             string // SQL expression to return for each row; a NULL result skips the row
+	args                   []any  // additional query parameters, starting at $4
 	onCorrupt              func(id string, err error)
 }
 
@@ -134,7 +136,7 @@ func (s *Store) readPage(ctx context.Context, p pageQuery) (found store.Page, er
 	return found, nil
 }
 
-// scanSegmentStart returns a value between the ids of a segment and those of the one before. It never equals an id.
+// scanSegmentStart returns the lower bound of a segment's id range. The bound never equals an actual id.
 func scanSegmentStart(segment, of int) []byte {
 	of = max(of, 1)
 	if segment == of {

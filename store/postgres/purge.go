@@ -12,9 +12,9 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
-// Purge deletes the expired records of one page, with two statements. A key that was claimed again keeps its record.
-// A record must have expired by the database's clock too, because the caller's may be fast.
-// A whole purge reads every row, so prefer [Store.Sweep] for routine work.
+// Purge reads one page of the table and deletes the expired records in it, using two statements. A key that has been
+// claimed again keeps its new record. Because the caller's clock may be fast, a record must also have expired according
+// to the database's clock. A full purge reads every row, so prefer [Store.Sweep] for routine cleanup.
 func (s *Store) Purge(ctx context.Context, p store.PurgeRequest) (store.PurgeResult, error) {
 	if p.ExpiredBy.IsZero() {
 		return store.PurgeResult{}, errors.New("postgres: purge: ExpiredBy is not set; take Rules.ExpiryCutoff of now")
@@ -40,12 +40,12 @@ func (s *Store) Remove(ctx context.Context, rec store.Record, expiredBy time.Tim
 	return deleted == 1, wrapError("remove", err)
 }
 
-// Strip shrinks a finished record that never expires because reconcile.Void has blocked some of its downstream keys. It
-// removes the result, the labels and the provider's ids, so export the record first. A partially completed record keeps
-// its ids.
+// Strip shrinks a finished record that will never expire because reconcile.Void blocked some of its downstream keys. It
+// removes the result, labels and provider ids, so export the record first. A partially completed record keeps its
+// provider ids.
 //
-// done is false if the record has changed. Strip also leaves every other record unchanged, so it is no way to erase
-// personal data.
+// done is false if there is nothing to remove, the result may still be needed, or the record has changed. Strip has no
+// effect on any other kind of record, so do not rely on it to erase personal data.
 func (s *Store) Strip(ctx context.Context, rec store.Record) (done bool, err error) {
 	return recordscrub.RemoveUnneededData(ctx, s, rec)
 }
@@ -70,14 +70,15 @@ func (s *Store) remove(ctx context.Context, p store.PurgeRequest, records ...sto
 	return deleted, err
 }
 
-// earliestSweepTime estimates at the claim when a record will have expired. Sweep finds rows by this estimate, in the
-// indexed column sweep_after, which workers never update. They do update expires_at, so an index on that would rule out
-// cheap heap-only updates: https://www.postgresql.org/docs/current/storage-hot.html
+// earliestSweepTime estimates when a newly inserted record will have expired. The estimate is stored in the indexed
+// sweep_after column, which Sweep searches and workers never update. Workers do update expires_at, so indexing that
+// column instead would prevent cheap heap-only updates: https://www.postgresql.org/docs/current/storage-hot.html
 func earliestSweepTime(rec store.Record) time.Time {
 	return cmp.Or(rec.ExpiresAt, rec.Lease.ClaimedAt.Add(rec.Window).Add(time.Hour))
 }
 
-// sweepBatchSQL deletes the due rows that have expired, and postpones the others. The hour allows for clock skew.
+// sweepBatchSQL takes a batch of rows whose sweep_after has passed, deletes those that have expired, and postpones the
+// rest. The one-hour margin allows for clock skew.
 const sweepBatchSQL = `
 WITH due AS (
 	SELECT id, expires_at <= least(now(), $3) - interval '1 hour'
@@ -92,19 +93,21 @@ WITH due AS (
 )
 SELECT count(*), count(*) FILTER (WHERE expired) FROM due`
 
-// Sweep stands in for the TTL that PostgreSQL lacks. It deletes records one to two hours after they have expired, by
-// both the database's clock and this machine's. It uses an index and one statement for each 1,000 rows. Any number of
-// processes may sweep at once.
+// Sweep deletes expired records, since PostgreSQL has no built-in TTL. A record is deleted one to two hours after it
+// expires according to both the database's clock and the local clock. Sweep uses an index and runs one statement per
+// 1,000 rows. Any number of processes may sweep concurrently.
 //
-// Sweeping only frees space: an expired record counts as absent anyway.
+// Sweeping is needed only to free space: an expired record is treated as absent even before it is deleted.
 func (s *Store) Sweep(ctx context.Context) (deleted int, err error) {
 	deleted, err = s.table.Sweep(ctx, sweepBatchSQL, store.SchemaVersion, time.Now())
 	return deleted, wrapError("sweep", err)
 }
 
-// RunSweeper calls [Store.Sweep] now and about once a minute, until ctx ends. Errors go to the logger, if there is one.
+// RunSweeper calls [Store.Sweep] immediately and then about once a minute until ctx is done. It logs errors to logger,
+// unless logger is nil.
 //
-// If nothing deletes expired records, a store that is in use warns daily, in its consumer's log or in [slog.Default].
+// If expired records are not being deleted, an active store logs a daily warning to its consumer's logger or to
+// [slog.Default].
 func (s *Store) RunSweeper(ctx context.Context, logger *slog.Logger) {
 	pgtable.RunSweeper(ctx, logger, s.Sweep)
 }

@@ -14,10 +14,11 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
-// This file converts between a [store.Record] and its row. The whole record is one jsonb document in the column record.
-// A few values are repeated in other columns, for indexes and filters.
+// This file converts between a [store.Record] and its row. The whole record is stored as a jsonb document in the
+// "record" column. A few values are duplicated in other columns for indexing and filtering.
 
-// rowIDOf hashes the key. The ids are then spread evenly, so that a segment of a scan is a range of the primary key.
+// rowIDOf returns the primary key of a record's row. Hashing distributes the ids evenly, so a scan can be split into
+// segments by primary key range.
 func rowIDOf(key store.Key) []byte {
 	sum := sha256.Sum256([]byte(key.StoreID()))
 	return sum[:]
@@ -39,8 +40,9 @@ func timeOrNull(t time.Time) any {
 	return t
 }
 
-// toJSON prepares a value for encoding/json, which by itself would change invalid UTF-8 and hide bodies in base64.
-// Fields with zero values are left out. The names come from the fields' tags; tests/compat/v0.1 pins them.
+// toJSON prepares a value for encoding/json, which would otherwise replace invalid UTF-8 and encode bodies as
+// unreadable base64. Zero-valued fields are omitted. Field names come from the "stored" tags and are pinned by
+// tests/compat/v0.1.
 func toJSON(v reflect.Value) any {
 	switch x := v.Interface().(type) {
 	case time.Time:
@@ -79,7 +81,7 @@ func toJSON(v reflect.Value) any {
 	return v.Interface()
 }
 
-// eachField visits the stored fields of a struct in their order. A field without a tag is a group of further fields.
+// eachField visits the stored fields of a struct in declaration order, descending into untagged nested structs.
 func eachField(v reflect.Value, visit func(name string, value reflect.Value)) {
 	for field, value := range v.Fields() {
 		switch name := field.Tag.Get("stored"); name {
@@ -92,7 +94,8 @@ func eachField(v reflect.Value, visit func(name string, value reflect.Value)) {
 	}
 }
 
-// decodeRecord reads the column record. Its errors name a field, never a value, because values may be personal data.
+// decodeRecord decodes the "record" column. Its errors include field names but never values, which may contain personal
+// data.
 func decodeRecord(stored []byte) (store.Record, error) {
 	var document any
 	d := json.NewDecoder(bytes.NewReader(stored))
@@ -130,7 +133,7 @@ func storeIDOf(rowID, stored []byte) string {
 
 var errInvalidValue = errors.New("invalid value")
 
-// fromJSON is the inverse of toJSON. It ignores members that it does not know.
+// fromJSON is the inverse of toJSON. It ignores unknown fields.
 func fromJSON(from any, to reflect.Value) error {
 	if to.Kind() == reflect.Pointer {
 		to.Set(reflect.New(to.Type().Elem()))

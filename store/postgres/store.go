@@ -17,28 +17,30 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
-// A Store is a [store.Store] in PostgreSQL. It is safe for concurrent use. Make only one for each pool.
+// A Store is a [store.Store] backed by PostgreSQL. It is safe for concurrent use. Create only one Store per pool.
 //
 // Invariants:
-//   - Load and CompareAndSwap return a record that a caller may act on only once a synchronous standby has it,
-//     if there is one.
-//   - Handlers' transactions hold at most all but one of the pool's connections, so leases can still be renewed.
-//   - The store keeps the table that it found at its first call, whatever search_path a later transaction has.
-//   - A record of a newer schema is never replaced or swept.
+//   - If there is a synchronous standby, Load and CompareAndSwap wait for it to replicate any record that the caller
+//     might act on.
+//   - Handler transactions never hold all of the pool's connections, so leases can still be renewed.
+//   - The store always uses the table that it resolved on first use, even if a later transaction has a different
+//     search_path.
+//   - A record with a newer schema version is never replaced or swept.
 type Store struct {
 	pool         *pgxpool.Pool
 	table        *pgtable.Table
 	clockSkew    clockskew.Estimator
 	log          *slog.Logger
 	sweepMonitor noSweeperWarningState
-	// txSlots limits the handlers' transactions. If they held every connection, no lease could be renewed.
+	// txSlots is a semaphore that limits concurrent handler transactions, leaving one connection for lease renewals.
 	txSlots  chan struct{}
 	ownsPool bool
 }
 
-// New returns a store on your pool, and never closes the pool. It makes no call.
+// New returns a store that uses pool. It does not contact the database, and the store never closes the pool.
 //
-// The first call looks up the table's schema on the pool, even if it is a [SendTx]. [Store.Check] does that in advance.
+// On first use, the store takes a connection from the pool to look up the table's schema, even if that use is a
+// [SendTx] in your own transaction. Call [Store.Check] to do the lookup in advance.
 func New(pool *pgxpool.Pool) *Store {
 	if pool == nil {
 		return newMisconfiguredStore("the pool is nil")
@@ -61,13 +63,13 @@ SELECT coalesce(string_agg(advice, '; '), '') FROM (VALUES
 ) AS checks (wrong, advice) WHERE wrong`
 
 // Check verifies that the table has the columns and indexes that this release needs, and can be written durably.
-// Otherwise the error wraps [store.ErrMisconfigured] and says what to do.
+// Otherwise the error wraps [store.ErrMisconfigured] and explains how to fix the problem.
 func (s *Store) Check(ctx context.Context) error {
 	err := s.checkWritable(ctx)
 	if err == nil {
 		err = s.table.Check(ctx, schema())
 	}
-	if err == nil { // The first claim must know the database's clock.
+	if err == nil { // Sample the database's clock so that the skew is known before the first claim.
 		_, err = s.runRecordQuery(ctx, s.pool, selectRecord, []byte{})
 	}
 	if err != nil && !errors.Is(err, store.ErrMisconfigured) {
@@ -106,18 +108,18 @@ func wrapError(what string, err error) error {
 	return fmt.Errorf("postgres: %s: %w", what, err)
 }
 
-// Database returns a store with a pool of its own. It waits for no connection. To share your pool, use [New].
-// The URL may set the pool's size, as in postgres://app@db:5432/shop?pool_max_conns=20.
+// Database returns a store with its own connection pool, without waiting for a connection. To use an existing pool,
+// call [New]. The URL may set the pool size, as in postgres://app@db:5432/shop?pool_max_conns=20.
 //
-// A consumer calls [Store.Check] at its start. Elsewhere, call it yourself to learn of a misconfiguration before the
-// first request does. PostgreSQL has no TTL, so let at least one process call [Store.RunSweeper].
+// A consumer calls [Store.Check] at startup. If you use the store without a consumer, call Check yourself to catch a
+// misconfiguration before the first request. PostgreSQL has no TTL, so run [Store.RunSweeper] in at least one process.
 func Database(url string) *Store {
 	const form = "write postgres://user@host:5432/database"
-	if url == "" { // pgx would use the local server, but an unset variable is more likely.
+	if url == "" { // pgx would default to the local server, but an empty URL usually means an unset variable.
 		return newMisconfiguredStore("the URL is empty; " + form)
 	}
 	cfg, err := pgxpool.ParseConfig(url)
-	if err != nil { // pgx cannot always hide the password of a malformed URL.
+	if err != nil { // Don't include err, because pgx cannot always redact the password in a malformed URL.
 		return newMisconfiguredStore("the URL is invalid, or names a file that cannot be read; " + form)
 	}
 	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, pgtable.CallTimeout)
@@ -136,8 +138,8 @@ func newMisconfiguredStore(why string) *Store {
 	return &Store{table: table, log: inheritedlog.New()}
 }
 
-// Close closes the pool that [Database] has made, and waits for its calls. A process that ends need not call it.
-// No consumer closes its store, because others may share it.
+// Close closes the pool if [Database] created it, and waits for in-flight calls to finish. You don't need to call it
+// before the process exits. A consumer never closes its store, because the store may be shared.
 func (s *Store) Close() {
 	if s.ownsPool {
 		s.pool.Close()
@@ -150,25 +152,26 @@ const tableName = "claimonce_records"
 var migrationFiles embed.FS
 
 // Migrations returns the numbered SQL files that create and upgrade the table, for your own migration tool.
-// Apply each once, in the order of their names. A released file never changes.
+// Apply each file once, in filename order. A file never changes after it has been released.
 func Migrations() fs.FS {
-	files, _ := fs.Sub(migrationFiles, "migrations") // It fails only for a malformed name.
+	files, _ := fs.Sub(migrationFiles, "migrations") // Sub fails only if the path is invalid.
 	return files
 }
 
-// Migrate creates the table, or adds the columns and indexes that it lacks. It returns the names of the files and
-// indexes that it has added. If a difference remains that an operator must fix, the error wraps
+// Migrate creates the table or adds any missing columns and indexes. It returns the names of the migration files that
+// it applied and the indexes that it added. If the table still has a problem that an operator must fix, the error wraps
 // [github.com/claimonce/claimonce/store.ErrMisconfigured].
 //
-// Several processes may call it at once, beside running workers of this or an older release. To change the table, the
-// pool's role must own it, and Migrate opens one connection beyond the pool's size. An index of a large table takes
-// long to build, and only ctx limits that. If Migrate is interrupted, call it again.
+// Multiple processes may call Migrate concurrently, even while workers of this or an older release are running. If the
+// table needs changes, the pool's role must own it, and Migrate opens one connection beyond the pool's limit. Building
+// an index on a large table can take a long time, which is bounded only by ctx. If Migrate is interrupted, call it
+// again.
 func Migrate(ctx context.Context, pool *pgxpool.Pool) (added []string, err error) {
 	added, err = schema().Migrate(ctx, pool)
 	return added, wrapError("migrate", err)
 }
 
-// schema lists what each file adds. Read the rules of [pgtable.Schema] before you add a migration.
+// schema describes what each migration file adds. Read the rules in [pgtable.Schema] before you add a migration.
 func schema() pgtable.Schema {
 	return pgtable.Schema{Table: tableName, Files: Migrations(), Migrations: []pgtable.Migration{{
 		File: "001_create_claimonce_records.sql",

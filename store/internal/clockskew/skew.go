@@ -1,4 +1,4 @@
-// Package clockskew compares this machine's clock with a server's.
+// Package clockskew estimates the offset between the local clock and a server's clock.
 package clockskew
 
 import (
@@ -6,37 +6,39 @@ import (
 	"time"
 )
 
-// An Estimator estimates how far this machine's clock is ahead. Each response bounds the offset, because it was made
-// during the call. The estimate moves only as far as these bounds require. So successive responses narrow it down, and
-// a slow response never makes a good clock look bad. An Estimator is safe for concurrent use.
+// An Estimator estimates how far the local clock is ahead of a server's. The timestamp in a response was taken at some
+// point during the call, which gives a lower and an upper bound on the offset. The estimate moves only as far as needed
+// to stay within those bounds, so successive responses refine it and a slow response never makes an accurate clock look
+// skewed. An Estimator is safe for concurrent use.
 type Estimator struct {
 	mu        sync.Mutex
 	ahead     time.Duration
 	hasSample bool
 
-	// These are the end of the last sample, with and without the monotonic clock's reading.
+	// The end time of the last sample, with and without its monotonic clock reading.
 	sampledAt, sampledAtWall time.Time
 }
 
-// Estimate returns the estimate; ok is false before the first sample.
+// Estimate returns how far the local clock is ahead of the server's. ok is false until a sample has been added.
 func (e *Estimator) Estimate() (ahead time.Duration, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.aheadAt(time.Now()), e.hasSample
 }
 
-// aheadAt adds how far this machine's clock has been set since the last sample. Otherwise a clock that was just set
-// back would renew a lease into the past, before any response could show the jump.
+// aheadAt returns the estimate, corrected for any jump of the local wall clock since the last sample. Without the
+// correction, a worker whose clock was just set back could renew a lease with an expiry in the past before any response
+// revealed the jump.
 func (e *Estimator) aheadAt(now time.Time) time.Duration {
 	if !e.hasSample {
 		return 0
 	}
 	jump := now.Sub(e.sampledAtWall) - now.Sub(e.sampledAt)
-	return e.ahead + jump.Truncate(time.Second) // The two clocks are not read at the same instant.
+	return e.ahead + jump.Truncate(time.Second) // Ignore noise from reading the two clocks at different instants.
 }
 
-// AddSample adds a call whose response named the server's time, cut to the resolution.
-// It uses wall-clock times, so a clock that was set during the call spoils this one sample.
+// AddSample updates the estimate from a call that ran from start to end. server is the time that the server reported,
+// truncated to resolution. AddSample uses wall-clock times, so a clock adjustment during the call distorts that sample.
 func (e *Estimator) AddSample(start, end, server time.Time, resolution time.Duration) {
 	least := start.Round(0).Sub(server.Add(resolution))
 	most := end.Round(0).Sub(server)

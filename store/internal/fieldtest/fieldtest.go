@@ -36,7 +36,7 @@ func (b *singleFieldRecordBuilder) walkFields(parent string, v reflect.Value) {
 		path := strings.TrimPrefix(parent+"."+tag, ".")
 		switch {
 		case tag == "-":
-		case tag == "" && hasFields(field.Type): // a group
+		case tag == "" && hasFields(field.Type): // an untagged struct is flattened into its parent
 			b.walkFields(parent, value)
 		case !snakeCase.MatchString(tag) || b.seen[path]:
 			b.tb.Errorf("%v.%s: got the tag stored:%q, want a unique name in snake case", v.Type(), field.Name, tag)
@@ -68,7 +68,7 @@ func hasFields(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct && t != reflect.TypeFor[time.Time]()
 }
 
-// nonZeroValue returns a value that no store takes for unset.
+// nonZeroValue returns a value of the given kind that no store treats as unset.
 func nonZeroValue(kind reflect.Kind) any {
 	switch kind { //nolint:exhaustive // the rest are numbers
 	case reflect.String:

@@ -1,10 +1,11 @@
-// Package recordscrub removes the result, the labels and the provider's ids of an exported record that never expires.
+// Package recordscrub removes the result, labels and provider ids from an exported record that never expires.
 //
-// A finished record stays forever if a reconciler has made the provider permanently reject one of its idempotency keys,
-// because a new record would derive the same key again. No TTL removes such a record's data, so this package does.
+// If a reconciler has told the provider to permanently reject one of a record's downstream keys, the record must be
+// kept forever, because a new record would derive the same key again. TTL never deletes such a record, so this package
+// removes its data instead.
 //
-// It runs for "claimonce export --remove", after the record has been saved to a file. The record's state stays, so a
-// duplicate still does not run. It is only told that the result was archived.
+// "claimonce export --remove" uses this package after saving the record to a file. The record keeps its state, so a
+// duplicate is still skipped, but the caller is told that the result was archived.
 package recordscrub
 
 import (
@@ -16,8 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// HasRemovableData reports whether a terminal record holds something that expiry would never remove and
-// that nobody needs.
+// HasRemovableData reports whether rec is a terminal record that never expires and holds data that is no longer needed.
 func HasRemovableData(rec store.Record) bool {
 	if !rec.Terminal() || !rec.ExpiresAt.IsZero() || rec.HasUnsentMessages() || rec.MayNeedAttention() {
 		return false
@@ -26,23 +26,23 @@ func HasRemovableData(rec store.Record) bool {
 	return hasResult || len(rec.Labels) > 0 || hasRemovableIDs(rec) || hasRemovableReasons(rec)
 }
 
-// hasRemovableIDs is false for a partially completed record.
-// If an operator lets it go on, its later steps need the earlier steps' ids.
+// hasRemovableIDs reports whether rec has provider ids that can be removed. A partially completed record must keep
+// them, because its remaining steps will need them if an operator resumes it.
 func hasRemovableIDs(rec store.Record) bool {
 	hasID := func(step store.Step) bool { return step.State == store.StepCompleted && step.ProviderID != "" }
 	return !rec.Partial() && slices.ContainsFunc(rec.Steps, hasID)
 }
 
-// hasRemovableReasons is true only for a completed record. Any other may run again, and its handler then gets the
-// stored reason of each call that the provider declined.
+// hasRemovableReasons reports whether rec has decline reasons that can be removed, which requires it to be completed.
+// In any other state the handler may run again, and it then receives the stored reason for each declined call.
 func hasRemovableReasons(rec store.Record) bool {
 	hasReason := func(step store.Step) bool { return step.DeclineReason != "" }
 	return rec.State == store.StateCompleted && slices.ContainsFunc(rec.Steps, hasReason)
 }
 
-// RemoveUnneededData writes the record without its result, labels, and unneeded ids and reasons. The steps stay, so
-// that a provider's statement can still be compared with them.
-// done is false if that is not [HasRemovableData] or the record has changed.
+// RemoveUnneededData rewrites the record without its result, its labels, and any unneeded provider ids and decline
+// reasons. It keeps the steps so that they can still be compared with a provider's statement. done is false if
+// [HasRemovableData] is false or the record has changed.
 func RemoveUnneededData(ctx context.Context, s store.Store, rec store.Record) (done bool, err error) {
 	if !HasRemovableData(rec) {
 		return false, nil
@@ -51,7 +51,7 @@ func RemoveUnneededData(ctx context.Context, s store.Store, rec store.Record) (d
 	next.Revision = rand.Text()
 	next.Labels = nil
 	next.Outbox.Count = 0
-	// Even if the record had no result, this tells later exports to skip it.
+	// Mark the result as archived even if there was none, so that later exports skip the record.
 	next.Result = &store.Result{Omitted: store.OmittedArchived}
 	if rec.Result != nil {
 		next.Result.Status = rec.Result.Status
