@@ -110,7 +110,7 @@ func TestOpenAsksForTheRightToWriteRetries(t *testing.T) {
 		cfg.Retry, cfg.Options = "retry", append(cfg.Options, kgo.SASL(plain.Auth{User: "u", Pass: "p"}.AsMechanism()))
 		_, err = cfg.checked(ctx)
 		if !errors.Is(err, queue.ErrMisconfigured) ||
-			!strings.Contains(err.Error(), "the topic retry: configuration cannot work: the worker may not WRITE") {
+			!strings.Contains(err.Error(), "the topic retry: configuration cannot work: the worker cannot WRITE") {
 			t.Errorf("got %v, want the right that is missing", err)
 		}
 	})
@@ -311,7 +311,9 @@ func TestWrongSettingsAreReportedTogetherByEveryCall(t *testing.T) {
 	_, receive := s.Receive(t.Context(), 1)
 	_, window := s.Describe().MaxRedeliveryAge(t.Context())
 	for _, err := range []error{s.Check(t.Context()), receive, window} {
-		for _, want := range []string{"no name", "Brokers", "Group", "DeadLetter", "Retention", "ManualFlushing"} {
+		for _, want := range []string{
+			"topic name is empty", "Brokers", "Group", "DeadLetter", "Retention", "ManualFlushing",
+		} {
 			if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want ErrMisconfigured that names %s", err, want)
 			}

@@ -169,8 +169,8 @@ func (f *forwardingHeaders) parseHeader(h kgo.RecordHeader) {
 	}
 }
 
-var errDeadLetterStub = fmt.Errorf("it is a stub: the value was too large or unreadable; %s says where the record is, "+
-	"as long as that topic keeps it", deadletter.AttributeSource)
+var errDeadLetterStub = fmt.Errorf("the message is a stub: the value was too large or unreadable; "+
+	"%s points to the original record until it expires", deadletter.AttributeSource)
 
 // markInvalidTime records that h holds an invalid timestamp, which prevents the record from running. An earlier
 // decoding error takes precedence.
@@ -180,7 +180,7 @@ func (f *forwardingHeaders) markInvalidTime(h kgo.RecordHeader) {
 	}
 	f.badHeader = h
 	f.decodeErr = fmt.Errorf("the header %s is not a time such as 2026-01-31T12:00:00.000Z; "+
-		"correct it, or leave out all headers that begin with %s", h.Key, deadletter.AttributePrefix)
+		"correct it, or remove all headers that begin with %s", h.Key, deadletter.AttributePrefix)
 }
 
 // originalHeaders returns the producer's headers.
@@ -248,7 +248,8 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, fo
 		return fmt.Errorf("kafka: %s message %s: %w: %w", what, m.ID, queue.ErrMisconfigured, r.forwarded.decodeErr)
 	}
 	if from := s.OriginalTopic(m); from != "" && from != topic && !slices.Contains(formerNames, from) {
-		return fmt.Errorf("kafka: %s message %s: %w: it came from the topic %.249q; send it there, not to %s",
+		return fmt.Errorf("kafka: %s message %s: %w: the message came from the topic %.249q; "+
+			"send it there, not to %s",
 			what, m.ID, queue.ErrMisconfigured, from, topic)
 	}
 	if !s.canCommitRedrive(r) {

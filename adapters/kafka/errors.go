@@ -17,7 +17,7 @@ func (s *Source) wrapError(what string, err error) error {
 	return wrapError(what, err,
 		errorAdvice{
 			kerr.TopicAuthorizationFailed, "grant the worker READ and DESCRIBE_CONFIGS on the topics that it " +
-				"consumes, and WRITE and DESCRIBE_CONFIGS on those for dead letters and retries; " + kafkatopic.SeeACLs,
+				"consumes, and WRITE and DESCRIBE_CONFIGS on the dead-letter and Retry topics; " + kafkatopic.SeeACLs,
 		},
 		errorAdvice{kerr.GroupAuthorizationFailed, "grant the worker READ on the group " + s.cfg.Group},
 		errorAdvice{kerr.InvalidGroupID, "correct Config.Group"},
@@ -30,10 +30,10 @@ func (s *Source) wrapError(what string, err error) error {
 				"keep the group, because a new one repeats old work",
 		},
 		errorAdvice{
-			kerr.FencedInstanceID, "another worker has the same kgo.InstanceID: give each its own; " +
-				"if it took this one's place, as in a deploy, all is well",
+			kerr.FencedInstanceID, "another worker has the same kgo.InstanceID: give each worker a unique id; " +
+				"this is expected if that worker replaced this one, for example during a deploy",
 		},
-		errorAdvice{kerr.GroupIDNotFound, "the group's kind does not fit: use another group"},
+		errorAdvice{kerr.GroupIDNotFound, "the group has an incompatible type: use another group"},
 	)
 }
 
@@ -50,14 +50,14 @@ func wrapError(what string, err error, own ...errorAdvice) error {
 		return nil
 	}
 	if isThrottledLogin(err) {
-		return fmt.Errorf("kafka: %s: the broker limits new connections for now: %w", what, err)
+		return fmt.Errorf("kafka: %s: the broker is throttling new connections: %w", what, err)
 	}
 	for _, r := range append(own,
 		errorAdvice{
-			kerr.ClusterAuthorizationFailed, "grant the worker WRITE on the topics for dead letters and retries",
+			kerr.ClusterAuthorizationFailed, "grant the worker WRITE on the dead-letter and Retry topics",
 		},
 		errorAdvice{kerr.SaslAuthenticationFailed, "correct the user or the password, or on MSK the IAM policy"},
-		errorAdvice{kerr.UnsupportedSaslMechanism, "use a mechanism that the broker has"},
+		errorAdvice{kerr.UnsupportedSaslMechanism, "use a mechanism that the broker supports"},
 		errorAdvice{kerr.UnknownTopicOrPartition, "create the topic, or correct its name"},
 		errorAdvice{
 			kerr.UnknownTopicID,
@@ -96,6 +96,6 @@ func withBrokerAdvice(err error, brokers []string) error {
 	if err == nil || errors.Is(err, queue.ErrMisconfigured) {
 		return err
 	}
-	return fmt.Errorf("%w; check that the brokers %s run and can be reached, and whether they need TLS or SASL",
+	return fmt.Errorf("%w; check that the brokers %s are running and reachable, and whether they need TLS or SASL",
 		err, strings.Join(brokers, ", "))
 }

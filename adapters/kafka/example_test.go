@@ -52,13 +52,13 @@ func ExampleTopic() {
 	// Normally you pass the source to a consumer, which makes these calls.
 	fmt.Println("check:", source.Check(ctx))
 	m := must(source.Receive(ctx, 1))[0]
-	fmt.Println(m.ID, "is open at position", source.Partitions()[0].Position)
+	fmt.Println(m.ID, "is in flight at position", source.Partitions()[0].Position)
 	must(source.Settle(ctx, m, queue.Settlement{Disposition: queue.Acked}))
 	fmt.Println("after its ack:", source.Partitions()[0].Position)
 	fmt.Println("close:", source.Close(ctx))
 	// Output:
 	// check: <nil>
-	// refunds/0/0 is open at position 0
+	// refunds/0/0 is in flight at position 0
 	// after its ack: 1
 	// close: <nil>
 }

@@ -257,7 +257,7 @@ type stallWriter func(stall)
 // Write implements [io.Writer].
 func (w stallWriter) Write(line []byte) (int, error) {
 	var s stall
-	if json.Unmarshal(line, &s) == nil && strings.HasPrefix(s.Msg, "a partition stands still") {
+	if json.Unmarshal(line, &s) == nil && strings.HasPrefix(s.Msg, "a partition is stalled") {
 		w(s)
 	}
 	return len(line), nil

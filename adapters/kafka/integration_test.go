@@ -276,7 +276,7 @@ func TestServerRights(t *testing.T) {
 	}{
 		{"the topic " + cfg.Topic, func() { grant(work, kadm.OpRead) }},
 		{"the topic " + cfg.DeadLetter, func() { grant(dead, kadm.OpDescribe) }},
-		{"the worker may not WRITE", func() { grant(dead, kadm.OpWrite) }},
+		{"the worker cannot WRITE", func() { grant(dead, kadm.OpWrite) }},
 		{"READ on the group " + cfg.Group, func() { grant(group, kadm.OpRead) }},
 	} {
 		var err error

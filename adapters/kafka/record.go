@@ -124,7 +124,7 @@ func (r *recordDelivery) location() string {
 // isTombstone reports whether the record marks its key as deleted. Only a null value counts, not an empty one.
 func (c *recordCopy) isTombstone() bool { return c.key != nil && c.value == nil }
 
-const tombstoneHint = "it is a tombstone: set SkipTombstones in kafka.Config, or handle it as docs/kafka.md shows"
+const tombstoneHint = "the record is a tombstone: set SkipTombstones in kafka.Config, or handle it (see docs/kafka.md)"
 
 // toMessage converts r to a message. It copies the data so that a handler's changes cannot affect a later delivery.
 func (r *recordDelivery) toMessage() *queue.Message {

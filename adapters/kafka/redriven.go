@@ -49,7 +49,7 @@ func (s *Source) checkRedrivesCommitted() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var missing int64
-	advice := "check that the broker responds, and that no other redrive runs"
+	advice := "check that the broker is responding and that no other redrive is running"
 	for _, d := range s.redrives {
 		for _, offset := range d.offsets {
 			missing += d.committed.UnreadCount(offset, offset+1)

@@ -67,7 +67,7 @@ func (c SenderConfig) validate() error {
 // reservedSenderOptions maps each option that the sender must control to advice for the user.
 func reservedSenderOptions() map[string]string {
 	const (
-		consumes = "the sender consumes nothing"
+		consumes = "the sender does not consume records"
 		topic    = "set the topic in OutboxMessage.To"
 		size     = "use SenderConfig.MaxBytes"
 	)
@@ -78,9 +78,9 @@ func reservedSenderOptions() map[string]string {
 		"DefaultProduceTopicAlways":      topic,
 		"ProducerBatchMaxBytes":          size,
 		"ProducerBatchMaxBytesFn":        size,
-		"ManualFlushing":                 "messages leave at once",
-		"StopProducerOnDataLossDetected": "the sender would send nothing more",
-		"TransactionalID":                "the sender has no transactions; its messages take effect once by their keys",
+		"ManualFlushing":                 "messages must be sent immediately",
+		"StopProducerOnDataLossDetected": "the sender would stop sending permanently",
+		"TransactionalID":                "the sender does not use transactions; receivers deduplicate by key",
 		"ConsumerGroup":                  consumes, "ShareGroup": consumes, "ConsumeTopics": consumes,
 		"ConsumeRegex": consumes, "ConsumePartitions": consumes,
 	}
@@ -158,7 +158,7 @@ func (s *Sender) Close(ctx context.Context) error {
 	err := errors.Join(s.client.Flush(ctx), s.unbatchedClient.Flush(ctx))
 	s.closeClient()
 	if err != nil {
-		return fmt.Errorf("kafka: close the sender: some messages were still on their way, and will be sent again: %w",
+		return fmt.Errorf("kafka: close the sender: some messages were still in flight and will be sent again: %w",
 			err)
 	}
 	return nil
@@ -213,8 +213,8 @@ func (s *Sender) sendInOrder(ctx context.Context, line []*kgo.Record) error {
 }
 
 func (s *Sender) wrapError(topic string, err error) error {
-	const rejected = "the topic rejects the message, and would again: " +
-		"correct the handler that makes it, or the topic's settings"
+	const rejected = "the topic rejects the message, and retrying will not help: " +
+		"correct the handler that creates it, or the topic's settings"
 	return wrapError("send to the topic "+topic, err,
 		errorAdvice{kerr.TopicAuthorizationFailed, "grant the worker WRITE and DESCRIBE on the topic"},
 		errorAdvice{
@@ -223,7 +223,7 @@ func (s *Sender) wrapError(topic string, err error) error {
 		},
 		errorAdvice{
 			kerr.MessageTooLarge, "raise the topic's max.message.bytes, " +
-				"and set SenderConfig.MaxBytes to the smallest of all topics, so that handlers learn of it in time",
+				"and set SenderConfig.MaxBytes to the smallest limit of any topic so that handlers get the error early",
 		},
 		errorAdvice{kerr.InvalidRecord, rejected}, errorAdvice{kerr.InvalidTimestamp, rejected},
 		errorAdvice{kerr.PolicyViolation, rejected},
@@ -253,17 +253,17 @@ func (s *Sender) buildRecords(d store.OutboxBatch) (all []*kgo.Record, err error
 
 func (s *Sender) checkMessage(o dedupe.OutboxMessage) error {
 	var p configcheck.Problems
-	p.AddIf(!isValidTopicName(o.To), "To is %q, which is not a topic name: it has 1 to 249 letters, digits, "+
+	p.AddIf(!isValidTopicName(o.To), "To is %q, which is not a topic name: use 1 to 249 letters, digits, "+
 		"periods, _ and -",
 		o.To)
 	size := len(o.Body) + len(o.Group) + len(o.Operation)
 	for name, v := range o.Attributes {
 		size += len(name) + len(v) + headerFramingBytes
 		why := invalidHeaderNameReason(name)
-		p.AddIf(why != "", "the header's name %q %s", name, why)
+		p.AddIf(why != "", "the header name %q %s", name, why)
 		p.AddIf(isReservedHeader(name), "the header %s is set by the sender", name)
 	}
-	p.AddIf(size > s.cfg.MaxBytes-senderReservedBytes, "body, group and headers have %d bytes; "+
+	p.AddIf(size > s.cfg.MaxBytes-senderReservedBytes, "body, group and headers total %d bytes; "+
 		"the limit is %d, of which %d are reserved; send a reference, "+
 		"or raise SenderConfig.MaxBytes and all topics' max.message.bytes",
 		size, s.cfg.MaxBytes, senderReservedBytes)
@@ -282,11 +282,11 @@ const maxHeaderNameLength = 256
 func invalidHeaderNameReason(name string) string {
 	switch {
 	case name == "" || len(name) > maxHeaderNameLength:
-		return "must have 1 to 256 bytes"
+		return "must be 1 to 256 bytes long"
 	case !utf8.ValidString(name):
 		return "is not valid UTF-8"
 	case dlqmeta.IsReservedAttribute(name):
-		return "begins with " + deadletter.AttributePrefix + ", as only headers of dead letters may"
+		return "begins with " + deadletter.AttributePrefix + ", which is reserved for dead-letter headers"
 	}
 	return ""
 }

@@ -267,7 +267,7 @@ func TestSenderConfigIsChecked(t *testing.T) {
 		"MaxBytes":            {Brokers: brokers, Options: []kgo.Opt{kgo.ProducerBatchMaxBytes(1 << 20)}},
 		"ManualFlushing":      {Brokers: brokers, Options: []kgo.Opt{kgo.ManualFlushing()}},
 		"TransactionalID":     {Brokers: brokers, Options: []kgo.Opt{kgo.TransactionalID("x")}},
-		"consumes nothing":    {Brokers: brokers, Options: []kgo.Opt{kgo.ConsumeTopics("a")}},
+		"does not consume":    {Brokers: brokers, Options: []kgo.Opt{kgo.ConsumeTopics("a")}},
 	} {
 		s := kafka.NewSender(cfg)
 		for _, err := range []error{

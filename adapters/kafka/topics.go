@@ -70,6 +70,6 @@ func (r *recordDelivery) isRetryOfUnsubscribedTopic() bool {
 }
 
 func (r *recordDelivery) unsubscribedTopicError() error {
-	return fmt.Errorf("it is a retry from the topic %.249q, which this worker does not read; "+
-		"add that topic to Config.MoreTopics, or give each consumer a Retry topic of its own", r.originalTopic())
+	return fmt.Errorf("the message is a retry from the topic %.249q, which this worker does not read; "+
+		"add that topic to Config.MoreTopics, or give each consumer its own Retry topic", r.originalTopic())
 }

@@ -183,10 +183,10 @@ func TestWrongListOfTopicsIsRejected(t *testing.T) {
 	t.Parallel()
 	for topic, want := range map[string]string{
 		"":         "MoreTopics has an empty name",
-		"jobs":     "named twice",
-		"orders.*": "no pattern",
+		"jobs":     "listed twice",
+		"orders.*": "patterns are not supported",
 		"dead":     "DeadLetter is a topic that the source reads",
-		"retry":    "Retry is one of the other topics",
+		"retry":    "Retry is the same as DeadLetter or a consumed topic",
 		"missing":  "create the topic",
 	} {
 		onTwoTopics(t, func(t *testing.T, x *team) {

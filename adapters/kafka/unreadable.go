@@ -22,7 +22,7 @@ const maxDecompressedBytes = 64 << 20
 // ratios, the fetch size limit is enough to bound memory use.
 const maxExpectedCompressionRatio = 64
 
-var errFetchTooLarge = errors.New("this fetch has grown too large in memory")
+var errFetchTooLarge = errors.New("the fetch is too large after decompression")
 
 // A boundedDecompressor wraps the client's decompressor to guard against two kinds of input: a corrupt batch, which the
 // client would refetch forever, and a fetch whose batches together would exhaust memory.
@@ -72,8 +72,8 @@ func (s *Source) admitUnreadableBatch(batch *kgo.ErrDecompressTooLarge) {
 	decodeErr := fmt.Errorf("the batch at %s of %s is corrupt or too large to decompress; "+
 		"resend it in smaller batches, with the same keys; for kgo.MaxDecompressBatchBytes, "+
 		"see docs/runbooks.md#unreadable-kafka-batch", span, p)
-	s.cfg.Logger.Error("a batch cannot be read; a stub goes to the dead-letter topic", "err", decodeErr)
-	decodeErr = fmt.Errorf("it is a stub: %w", decodeErr)
+	s.cfg.Logger.Error("a batch cannot be read; writing a stub to the dead-letter topic", "err", decodeErr)
+	decodeErr = fmt.Errorf("this is a stub: %w", decodeErr)
 	if p.tracker != nil {
 		p.tracker.UnmarkDone(first) // An earlier owner may have finished the first record, but not the others.
 	}

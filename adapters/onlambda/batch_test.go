@@ -67,7 +67,7 @@ func TestAFailedInvocationKeepsOnlyUnfinishedMessages(t *testing.T) {
 		h.before = once("b", dedupe.NotCommitted(errBank))
 		h.send("a", "b", "c")
 		err := h.invoke(h.process(), h.event(h.receive(10)))
-		wantError(t, err, "1 of 3 messages will come back")
+		wantError(t, err, "1 of 3 messages will be retried")
 		if text := fmt.Sprintf("%T %v", err, err); !strings.Contains(text, "messagesLeft") ||
 			strings.Contains(text, "secret") {
 			t.Errorf("got %s, want the type messagesLeft, and no text of the handler", text)
@@ -168,7 +168,7 @@ func TestAGroupThatAnotherInvocationHasIsNotStarted(t *testing.T) {
 		<-time.After(181 * time.Second)
 		h.receive(10)
 		wantError(t, h.invoke(h.process(), late), "2 did not start); the invocation fails so that Lambda keeps them; "+
-			"SQS rejects a receipt handle")
+			"SQS rejected a receipt handle")
 	})
 }
 

@@ -42,7 +42,7 @@ func TestNoHandlerStartsInTheLastThird(t *testing.T) {
 	inBubble(t, "refunds.fifo", func(t *testing.T, h *harness) {
 		h.before = takes(2 * time.Second)
 		h.send(numbered(10)...)
-		wantError(t, h.invoke(h.process(), h.event(h.receive(10))), "2 of 10 messages will come back (0 ran")
+		wantError(t, h.invoke(h.process(), h.event(h.receive(10))), "2 of 10 messages will be retried (0 ran")
 	})
 }
 
@@ -98,7 +98,7 @@ func TestWhatOutlivesItsInvocationEndsTheProcess(t *testing.T) {
 					event = schedule
 				}
 				h.flush = append(h.flush, func(context.Context) error { flushes++; return nil })
-				wantError(t, h.invoke(h.process(), event), "ending the process")
+				wantError(t, h.invoke(h.process(), event), "exiting because")
 				if h.exits.Load() != 1 || flushes != 1 {
 					t.Errorf("%s: got %d exits and %d flushes, want one of each", who, h.exits.Load(), flushes)
 				}

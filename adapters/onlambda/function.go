@@ -41,8 +41,8 @@ const (
 	maxInvocationTime = 15 * time.Minute
 )
 
-var errInvocationTimeout = errors.New("onlambda: the invocation's time is over, " +
-	"and a call has ignored the end of its context")
+var errInvocationTimeout = errors.New("onlambda: the invocation ran out of time " +
+	"because a call ignored the cancellation of its context")
 
 // vpcAdvice is appended to the error when a call to a service times out.
 const vpcAdvice = "a function in a VPC needs a NAT gateway, or an endpoint for SQS, DynamoDB and each other service " +
@@ -73,7 +73,7 @@ func Reconcile(cfg consumer.Config, flush ...func(context.Context) error) func(c
 	f := newLambdaHandler(cfg, flush)
 	return func(ctx context.Context, event json.RawMessage) error {
 		if bytes.Contains(event, []byte(`"receiptHandle"`)) { // Fail, or Lambda would delete the messages.
-			return fmt.Errorf("onlambda: %w: Reconcile got messages of a queue; use onlambda.SQS",
+			return fmt.Errorf("onlambda: %w: Reconcile was invoked with SQS messages; use onlambda.SQS",
 				queue.ErrMisconfigured)
 		}
 		return f.runInvocation(ctx, f.reconcile)
@@ -136,7 +136,7 @@ func (h *lambdaHandler) runInvocation(ctx context.Context, do invocationFunc) er
 	defer cancel()
 	deadline, _ := ctx.Deadline()
 	if left := time.Until(deadline); left < minInvocationTime {
-		return errors.Join(h.configErr, fmt.Errorf("onlambda: %w: the invocation has only %v, and needs %v to record "+
+		return errors.Join(h.configErr, fmt.Errorf("onlambda: %w: the invocation has only %v but needs %v to record "+
 			"outcomes; raise the function's timeout to 30 s, and the visibility timeout to "+
 			"six times that", queue.ErrMisconfigured, left.Round(time.Second), handlerMargin))
 	}
@@ -258,8 +258,8 @@ func (g *leakedHandlerGuard) endInvocation(leftRunning string) error {
 	defer g.mu.Unlock()
 	g.invocations--
 	if leftRunning != "" && g.exitReason == nil {
-		why := fmt.Errorf("onlambda: ending the process, because %s has outlived its invocation and could take "+
-			"effect in a later one; make it return when its context ends, and leave no goroutine behind", leftRunning)
+		why := fmt.Errorf("onlambda: exiting because %s has outlived its invocation and could take "+
+			"effect in a later one; make it return when its context is done, and do not leak goroutines", leftRunning)
 		if g.invocations == 0 {
 			g.exit(why)
 			return why

@@ -30,7 +30,7 @@ func TestTheProcessReallyEnds(t *testing.T) {
 	}
 	cmd := exec.CommandContext(t.Context(), must(os.Executable()), "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), child+"=1")
-	if out, err := cmd.CombinedOutput(); err == nil || !strings.HasPrefix(string(out), "onlambda: ending the process") {
+	if out, err := cmd.CombinedOutput(); err == nil || !strings.HasPrefix(string(out), "onlambda: exiting because") {
 		t.Errorf("got %v and %s, want a failure that says why", err, out)
 	}
 }
@@ -50,7 +50,7 @@ func TestTheLargestBatchNeedsFewConnections(t *testing.T) {
 			<-time.After(20 * time.Millisecond)
 			open.Add(-1)
 		}})
-		wantError(t, h.invoke(h.process(), event), "of 10000 messages will come back (0 ran")
+		wantError(t, h.invoke(h.process(), event), "of 10000 messages will be retried (0 ran")
 		left, visible := h.server.Messages(h.name), 0
 		for _, m := range left {
 			if !m.InFlight && !m.VisibleAt.After(time.Now()) {

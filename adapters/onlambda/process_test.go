@@ -93,7 +93,7 @@ func TestAnOverrunLetsTheOtherInvocationsOfItsProcessFinish(t *testing.T) {
 
 				var all sync.WaitGroup
 				event := h.event(h.receive(1))
-				all.Go(func() { wantError(t, h.invoke(f, event), "1 of 1 messages will come back") })
+				all.Go(func() { wantError(t, h.invoke(f, event), "1 of 1 messages will be retried") })
 				for _, id := range []string{"during", "afterwards"} {
 					<-time.After(16 * time.Second)
 					h.send(id)
@@ -192,7 +192,7 @@ func TestASilentStoreEndsNoProcess(t *testing.T) {
 					return nil
 				}
 				h.send("a")
-				wantError(t, h.invokeInSilence(h.process(), h.event(h.receive(1))), "1 of 1 messages will come back")
+				wantError(t, h.invokeInSilence(h.process(), h.event(h.receive(1))), "1 of 1 messages will be retried")
 			})
 		})
 	}

@@ -77,7 +77,7 @@ func TestDoctorChecksTheWorkersACLsOnlyOnRequest(t *testing.T) {
 		h.wantSays(doctor+" --group shop", "may not see the group shop")
 
 		doctor += " --as-worker"
-		wantTexts(t, h.does(doctor, exitFailed), "the worker may not READ", "the worker may not WRITE")
+		wantTexts(t, h.does(doctor, exitFailed), "the worker cannot READ", "the worker cannot WRITE")
 		c.grant("refunds", kadm.OpRead)
 		c.grant("refunds.dead", kadm.OpWrite)
 		h.wantSays(doctor, "(--group)")
@@ -101,7 +101,7 @@ func TestDoctorSaysWhichTopicSettingsItCouldNotSee(t *testing.T) {
 		c.configureDeadLetters("retention.ms", "60000")
 		h.wantSays("doctor "+c.flags, "keeps dead letters for only 1m0s")
 		c.configureDeadLetters("cleanup.policy", "compact")
-		wantTexts(t, h.does("doctor "+c.flags, exitFailed), "it is compacted")
+		wantTexts(t, h.does("doctor "+c.flags, exitFailed), "the topic is compacted")
 	})
 }
 
