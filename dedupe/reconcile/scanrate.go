@@ -11,27 +11,29 @@ import (
 	"github.com/claimonce/claimonce/internal/tablescan"
 )
 
-// This file paces the reconciler's scan for stuck records. The scan must end in time, by default within a day, without
-// taking the read capacity that the workers need. Only the leader, which holds the lease in the shared checkpoint
-// record, may exceed the minimum rate.
+// This file paces the reconciler's scan for stuck records. The scan must finish on time, by default within a day,
+// without taking the read capacity that the workers need. Only the leader, which holds the lease in the shared
+// checkpoint record, may exceed the minimum rate.
 
 const (
-	// minScanRate is the records per second of a small table, and of a process without the checkpoint's lease.
+	// minScanRate is the rate, in records per second, for small tables and for processes that don't hold the checkpoint
+	// lease.
 	minScanRate = 100
-	// maxCatchUpFactor is how many times faster a scan may read while it is behind its schedule.
+	// maxCatchUpFactor is the maximum factor by which a scan speeds up when it is behind schedule.
 	maxCatchUpFactor = 2
 )
 
-// scanRateLimits keep a scan from taking what the workers need.
+// scanRateLimits prevents a scan from using up store capacity that the workers need.
 type scanRateLimits struct {
-	parallel  int     // pages in flight
+	parallel  int     // maximum number of concurrent page reads
 	pageSize  int     // records
-	burstRate float64 // records per second, up to which a scheduled run (RunOnce) makes up for its pauses
+	burstRate float64 // maximum records per second when RunOnce compensates for its idle time
 }
 
 func (p *tableScanPass) limits() scanRateLimits {
 	const (
-		// A table with fixed capacity shares it with the workers, and PostgreSQL shares their connections.
+		// These limits are low because the scan competes with workers for provisioned capacity or PostgreSQL
+		// connections.
 		fixedParallel, fixedPage, fixedBurst = 2, 1000, 5000
 		// A new on-demand table serves 12,000 read units a second.
 		onDemandParallel, onDemandPage, onDemandBurstUnits = 16, 5000, 10_000
@@ -44,19 +46,19 @@ func (p *tableScanPass) limits() scanRateLimits {
 	}
 }
 
-// adjustRate sets the speed for the next pages, and reports a scan that is late all the same.
+// adjustRate sets the scan rate and page size for the upcoming pages, and emits KindScanLate if the scan is overdue.
 func (p *tableScanPass) adjustRate(ctx context.Context) {
 	p.refreshTableSize(ctx)
 	limits, rate := p.limits(), float64(minScanRate)
-	if p.checkpoint.holdsLease() { // Otherwise every process of the fleet may be scanning.
+	if p.checkpoint.holdsLease() { // Only the leader speeds up; without a lease, every process may be scanning.
 		average := p.requiredRate()
 		rate = max(average, min(average*p.dutyCycleFactor, limits.burstRate))
 	}
 	p.scanner.Rate = p.capRate(rate)
 	p.scanner.Parallel = limits.parallel
 	p.scanner.Query.Limit = min(max(int(p.scanner.Rate), 1), limits.pageSize)
-	// PageLimit is set when a run has ended in the middle of a page. Without shorter pages, each scheduled run might
-	// start that page again and never finish it.
+	// PageLimit is set when a run stops in the middle of a page. Without smaller pages, each scheduled run might start
+	// that page again and never finish it.
 	if p.state.PageLimit >= limits.pageSize {
 		p.state.PageLimit = 0
 	}
@@ -72,11 +74,11 @@ func (p *tableScanPass) adjustRate(ctx context.Context) {
 	}
 }
 
-// capRate applies ScanRate, or by default a share of a provisioned table's read capacity. The scanner also slows down
-// by itself when pages get slow, but that would come too late here: such a table responds quickly until its burst
-// capacity is gone, and then throttles the workers too.
+// capRate limits rate to ScanRate or, by default, to a fraction of a provisioned table's read capacity. The scanner
+// also slows down by itself when pages get slow, but that would come too late here: such a table responds quickly until
+// its burst capacity is exhausted, and then throttles the workers too.
 func (p *tableScanPass) capRate(rate float64) float64 {
-	const capacityShare = 0.25 // A command such as export takes half.
+	const capacityShare = 0.25 // Leaves room for commands such as export, which use half the capacity.
 	switch {
 	case p.cfg.ScanRate > 0:
 		return min(rate, float64(p.cfg.ScanRate))
@@ -86,7 +88,7 @@ func (p *tableScanPass) capRate(rate float64) float64 {
 	return rate
 }
 
-// recordsPerReadUnit returns how many records one read unit pays for, or 0 if that is unknown.
+// recordsPerReadUnit returns how many records can be scanned per read unit, or 0 if that is unknown.
 func (p *tableScanPass) recordsPerReadUnit() float64 {
 	if p.size.Bytes <= 0 {
 		return 0
@@ -94,7 +96,7 @@ func (p *tableScanPass) recordsPerReadUnit() float64 {
 	return tablescan.BytesPerReadUnit * float64(p.size.Records) / float64(p.size.Bytes)
 }
 
-// requiredRate returns the records per second at which the rest of the table is read in the rest of the target time.
+// requiredRate returns the rate, in records per second, needed to finish the scan within its target duration.
 func (p *tableScanPass) requiredRate() float64 {
 	records, target := float64(p.estimateRecords()), p.cfg.targetScanDuration()
 	planned := records / target.Seconds()
@@ -105,7 +107,8 @@ func (p *tableScanPass) requiredRate() float64 {
 	return max(minScanRate, planned, needed)
 }
 
-// estimateRecords estimates the size of the table. The store's own figure may lag, or be missing.
+// estimateRecords estimates the size of the table. The count reported by the store may be stale or missing, so scan
+// results are considered too.
 func (p *tableScanPass) estimateRecords() int64 {
 	at := p.state.Position
 	extrapolated := at.Scanned * int64(at.Segments) / int64(max(at.StartedSegments, 1))
@@ -113,8 +116,8 @@ func (p *tableScanPass) estimateRecords() int64 {
 }
 
 // dutyCycleRateFactor returns how many times faster a scheduled RunOnce must scan, to make up for the gaps between its
-// calls. It is 20 for a RunOnce that has 15 s every five minutes. A gap counts as an hour at most, because a longer one
-// is more likely an outage than the schedule.
+// calls. For example, the factor is 20 if RunOnce scans for 15 s every five minutes. Gaps are capped at an hour,
+// because a longer gap is more likely to be an outage than part of the schedule.
 func (p *tableScanPass) dutyCycleRateFactor() float64 {
 	window := time.Until(p.deadline)
 	if window <= 0 || p.state.ActiveAt.IsZero() {
@@ -124,8 +127,8 @@ func (p *tableScanPass) dutyCycleRateFactor() float64 {
 	return 1 + float64(gap)/float64(window)
 }
 
-// refreshTableSize asks the store for its size once an hour. It retries an error sooner, because the size also
-// has the read capacity that caps the scan.
+// refreshTableSize asks the store for its size once an hour. It retries sooner after an error, because the response
+// also includes the read capacity that caps the scan rate.
 func (p *tableScanPass) refreshTableSize(ctx context.Context) {
 	if time.Now().Before(p.nextSizeAt) {
 		return
@@ -137,7 +140,7 @@ func (p *tableScanPass) refreshTableSize(ctx context.Context) {
 		if estimate == nil {
 			return nil
 		}
-		// If ctx comes from a payment, it may block repeated HTTP requests. The store's own are exempt.
+		// A payment's context may carry a guard that blocks HTTP retries, which must not apply to store requests.
 		size, err := estimate(httpretryguard.WithoutGuard(ctx))
 		if err == nil {
 			p.size = size
@@ -153,7 +156,7 @@ func (p *tableScanPass) refreshTableSize(ctx context.Context) {
 	}
 }
 
-// logLargeScan shows what a scan will cost, if its table needs more than the minimum rate.
+// logLargeScan logs the estimated cost of a scan if the table is large enough to need more than the minimum rate.
 func (p *tableScanPass) logLargeScan(ctx context.Context) {
 	if p.requiredRate() <= minScanRate || !p.checkpoint.holdsLease() {
 		return

@@ -17,22 +17,22 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A Codec encrypts and authenticates the bodies of results and outbox messages. Its methods must be safe for
-// concurrent use. The example has a codec with AES-GCM that you can copy.
+// A Codec encrypts and authenticates the bodies of results and outbox messages. Its methods must be safe for concurrent
+// use. The example includes an AES-GCM codec that you can copy.
 type Codec interface {
-	// Name is stored with each sealed body: 1 to 32 characters of a-z 0-9 _ -, not "gzip". It names the format and
-	// never changes. Put the id of the encryption key into the sealed bytes.
+	// Name identifies the format and is stored with each sealed body. It must be 1 to 32 characters from a-z 0-9 _ -
+	// and must not be "gzip". It must never change, so store the encryption key's ID in the sealed bytes, not the name.
 	Name() string
 	// Seal returns the bytes to store. It must authenticate binding, for example as additional data of an AEAD.
 	// binding is a digest of the operation's key and of the body's purpose, position and destination.
 	// key lets a codec choose an encryption key for each tenant.
 	Seal(ctx context.Context, key dedupe.Key, plain, binding []byte) ([]byte, error)
-	// Open is the inverse of Seal. It must fail if the sealed bytes or the binding differ.
+	// Open is the inverse of Seal. It must fail if the sealed bytes or the binding have changed.
 	Open(ctx context.Context, key dedupe.Key, sealed, binding []byte) ([]byte, error)
 }
 
-// An associatedData holds the fields that are stored in clear beside a body. The codec authenticates them, so that a
-// writer to the table cannot move a sealed body or send it elsewhere.
+// associatedData holds the fields that are stored in plaintext alongside a body. The codec authenticates them, so that
+// someone with write access to the table cannot move a sealed body or change its destination.
 type associatedData struct {
 	purpose       string
 	statusOrIndex int // a result's status, or a message's position
@@ -47,13 +47,14 @@ func resultAssociatedData(r dedupe.Result) associatedData {
 
 func messageAssociatedData(o dedupe.OutboxMessage, position int) associatedData {
 	texts := []string{o.To, o.Key, o.Group, o.ID}
-	if o.Operation != "" { // Pairs add an even number of texts, so no attribute can pass for it.
+	if o.Operation != "" { // Attributes come in pairs, so this single string can't be mistaken for one.
 		texts = append(texts, o.Operation)
 	}
 	return associatedData{"message", position, o.CreatedAt.UnixMilli(), texts, o.Attributes}
 }
 
-// digest is part of the stored format: after a change, older bodies would no longer open.
+// digest returns the binding that is passed to the codec. It is part of the stored format: changing it would make
+// existing bodies impossible to decrypt.
 func (a associatedData) digest(key dedupe.Key, e encodedBody) []byte {
 	h := sha256.New()
 	fmt.Fprintf(h, "claimonce %s 1 %d %d %d ", a.purpose, a.statusOrIndex, a.unixMillis, e.size)
@@ -88,16 +89,16 @@ func (s *codecAndBlobStorage) WouldDropEncryption(rec store.Record) bool {
 	return rec.Result != nil && isSealed(rec.Result.Encoding) && s.cfg.Codec == nil
 }
 
-// encodingGzip is what [dedupe.Result].Encoding says of a compressed body.
+// encodingGzip is the value of [dedupe.Result].Encoding for a compressed body.
 const encodingGzip = "gzip"
 
-// encodingNil marks a nil body that was sealed for the sake of its associated data. No codec can have this name.
+// encodingNil marks a nil body that was sealed only to authenticate its associated data. No codec can have this name.
 const encodingNil = "(nil)"
 
 var errUnsealed = fmt.Errorf("%w: the stored body is not sealed, so it may be forged: find out who wrote it; "+
 	"if the record is older than Config.Codec, set AcceptUnsealed", dedupe.ErrMisconfigured)
 
-// minCompressBytes is the size below which gzip saves nothing that a store bills.
+// minCompressBytes is the size below which compression does not reduce storage costs.
 const minCompressBytes = 512
 
 func hasValidCodecName(c Codec) bool {
@@ -113,10 +114,10 @@ func hasValidCodecName(c Codec) bool {
 type encodedBody struct {
 	body     []byte
 	encoding string
-	size     int // before encoding; 0 if the body is not encoded
+	size     int // length before encoding; 0 if the body is not encoded
 }
 
-// isSealed reports whether a codec took the last step of an encoding.
+// isSealed reports whether the last step in encoding was performed by a codec.
 func isSealed(encoding string) bool {
 	last := encoding[strings.LastIndex(encoding, "+")+1:]
 	return last != "" && last != encodingGzip && last != encodingNil
@@ -155,7 +156,7 @@ func callCodec(
 	return out, err
 }
 
-// compress returns nil unless gzip saves at least an eighth.
+// compress returns plain compressed with gzip, or nil if that would save less than an eighth of its size.
 func compress(plain []byte) []byte {
 	if len(plain) < minCompressBytes {
 		return nil
@@ -201,7 +202,7 @@ func (s *codecAndBlobStorage) openAndDecompress(
 	return body, nil
 }
 
-// decompress stops at the recorded size, so a corrupt body cannot fill the memory.
+// decompress stops at the recorded size, so a corrupt body cannot exhaust memory.
 func decompress(body []byte, size int) ([]byte, error) {
 	r, err := gzip.NewReader(bytes.NewReader(body))
 	if err != nil {

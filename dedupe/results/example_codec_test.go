@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This example seals results with AES-GCM. A duplicate gets the plain result, also after a key rotation.
+// This example seals results with AES-GCM. A duplicate gets the decrypted result, even after a key rotation.
 func ExampleCodec() {
 	ctx, records := context.Background(), memstore.New()
 	request := dedupe.Key{Operation: "open-account", ID: "customer-1"}
@@ -47,23 +47,23 @@ func ExampleCodec() {
 // newKey stands in for your secret store.
 func newKey() []byte {
 	key := make([]byte, keySize)
-	_, _ = rand.Read(key) // It never fails.
+	_, _ = rand.Read(key) // rand.Read never fails.
 	return key
 }
 
 // aesCodec seals with AES-256-GCM. It writes the length of the key id, the key id, a nonce, and the ciphertext with its
-// tag. The key id and the binding are authenticated, so a moved or redirected body does not open.
+// tag. The key id and the binding are authenticated, so a moved or redirected body fails to decrypt.
 //
-// To rotate keys, first give the new key to every worker, and then name it in seal. Remove the old key when its last
-// record has expired. With random nonces, one key can seal 2^32 bodies.
+// To rotate keys, first deploy the new key to every worker, and then set seal to its ID. Remove the old key once all
+// records sealed with it have expired. With random nonces, one key can seal 2^32 bodies.
 type aesCodec struct {
-	seal string // id of the key that seals
+	seal string // ID of the key used to seal new bodies
 	keys map[string]cipher.AEAD
 }
 
 const keySize = 32
 
-// newCodec takes keys by their ids: 32 random bytes each, from a secret store.
+// newCodec returns a codec for the given keys, indexed by ID. Each key must be 32 random bytes from a secret store.
 func newCodec(seal string, keys map[string][]byte) (*aesCodec, error) {
 	var errs []error
 	c := &aesCodec{seal: seal, keys: map[string]cipher.AEAD{}}
@@ -92,9 +92,9 @@ func (c *aesCodec) Name() string { return "aes256gcm-2" }
 
 // Seal implements [results.Codec].
 func (c *aesCodec) Seal(_ context.Context, _ dedupe.Key, plain, binding []byte) ([]byte, error) {
-	head := append([]byte{byte(len(c.seal))}, c.seal...) // newCodec has checked the length.
+	head := append([]byte{byte(len(c.seal))}, c.seal...) // newCodec validated the length.
 	additional := slices.Concat(head, binding)
-	return c.keys[c.seal].Seal(head, nil, plain, additional), nil // The cipher makes a random nonce.
+	return c.keys[c.seal].Seal(head, nil, plain, additional), nil // The cipher generates a random nonce.
 }
 
 // Open implements [results.Codec].

@@ -1,5 +1,6 @@
-// Command checkout is a shop in which one key protects a payment all the way: page, API, queue, worker, provider.
-// Copy the folder shop. Package demo stands in for your infrastructure, and tries to break the shop.
+// Command checkout runs a shop in which one idempotency key protects a payment end to end, from the web page through
+// the API, queue and worker to the provider. The code to copy is in the shop directory. Package demo stands in for your
+// infrastructure and injects failures.
 package main
 
 import "github.com/claimonce/claimonce/examples/checkout/internal/demo"

@@ -1,4 +1,4 @@
-// Command events ships an order for each EventBridge event, and only once if the event is repeated.
+// Command events ships the order in each EventBridge event and skips duplicate events.
 package main
 
 import (
@@ -43,7 +43,7 @@ func config(queueURL string) consumer.Config {
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // A second Ctrl-C ends the process at once.
+	context.AfterFunc(ctx, stop) // A second Ctrl-C exits immediately.
 	if err := consumer.Run(ctx, config(os.Getenv("QUEUE_URL"))); err != nil {
 		log.Fatal(err)
 	}

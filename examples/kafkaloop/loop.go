@@ -19,10 +19,10 @@ func newKafkaClient(opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append(opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.AutoCommitMarks())...)
 }
 
-// consume handles records in order until ctx ends. It marks a record only when it is finished, so a crash at any point
-// causes a redelivery, and loses nothing.
+// consume handles records in order until ctx ends. It marks a record for commit only after handling it, so a crash at
+// any point causes a redelivery rather than a lost record.
 //
-// A rebalance can take the partition away while a record is running. The new owner then gets that record too, and
+// A rebalance can revoke the partition while a record is being handled. The new owner then gets that record too, and
 // dedupe.Do lets only one of them send its email.
 func consume(ctx context.Context, kafka *kgo.Client, m *mailer) {
 	for ctx.Err() == nil {

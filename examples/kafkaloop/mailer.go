@@ -11,7 +11,7 @@ import (
 )
 
 type email struct {
-	ID string `json:"id"` // the idempotency key, which the producer keeps when it retries
+	ID string `json:"id"` // the idempotency key, which the producer reuses when it retries
 	To string `json:"to"`
 }
 
@@ -22,8 +22,8 @@ type mailer struct {
 	log    *slog.Logger
 }
 
-// handle retries a record until its email is sent, or its copy is in the dead-letter topic. It returns an error only if
-// ctx ends first. The caller must then commit neither this record nor a later one.
+// handle retries a record until its email is sent or the record is dead-lettered. It returns an error only if ctx is
+// done first, in which case the caller must not commit this record or any later one.
 func (m *mailer) handle(ctx context.Context, position string, value []byte, deadLetter func(error) error) error {
 	for ctx.Err() == nil {
 		reply, err := m.sendOnce(ctx, position, value)
@@ -46,20 +46,21 @@ func (m *mailer) handle(ctx context.Context, position string, value []byte, dead
 	return ctx.Err()
 }
 
-// sendOnce sends a record's email, unless its key is done. position is the record's topic, partition and offset.
+// sendOnce sends a record's email unless its key was already processed. The position argument identifies the record's
+// topic, partition and offset.
 func (m *mailer) sendOnce(ctx context.Context, position string, value []byte) (dedupe.Reply[struct{}], error) {
 	var e email
-	if json.Unmarshal(value, &e) != nil { // The decoder's error could quote the value in the log.
+	if json.Unmarshal(value, &e) != nil { // Don't log the decoder's error, which could leak the value.
 		return dedupe.Reply[struct{}]{Action: dedupe.ActionDeadLetter}, errors.New("the value is not an email")
 	}
-	// A shutdown or a rebalance lets the call finish. An interrupted email could be sent twice.
+	// Let the call finish during a shutdown or rebalance, because an interrupted email could be sent twice.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
 	defer cancel()
 	key := dedupe.Key{Operation: "email", ID: e.ID}
 	send := func(ctx context.Context, _ *dedupe.Operation) (struct{}, error) { return struct{}{}, m.send(ctx, e) }
 	return dedupe.Do(ctx, m.dedupe, key, value, dedupe.AtLeastOnce(), send,
-		dedupe.MessageID(position), // A redelivery gets no new attempts, but a redrive does.
-		dedupe.Wait(5*time.Second)) // After a rebalance, the partition's last owner may still be sending.
+		dedupe.MessageID(position), // A redrive resets the attempt limit, but a redelivery does not.
+		dedupe.Wait(5*time.Second)) // After a rebalance, the partition's previous owner may still be sending.
 }
 
 func sleep(ctx context.Context, d time.Duration) {

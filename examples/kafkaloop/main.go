@@ -1,9 +1,9 @@
-// Command kafkaloop shows dedupe.Do in a Kafka loop of your own. It sends each email once.
-// Copy the folder and replace sendEmail.
+// Command kafkaloop shows how to use dedupe.Do in your own Kafka consumer loop. It sends each email once. Copy the
+// folder and replace sendEmail.
 //
 //	go run ./examples/kafkaloop BROKERS TABLE
 //
-// It needs the topics emails and emails.dead. docs/own-loop.md explains it, also for sarama and kafka-go.
+// The topics emails and emails.dead must exist. See docs/own-loop.md, which also covers sarama and kafka-go.
 package main
 
 import (
@@ -56,7 +56,7 @@ func run(args []string) error {
 	return nil
 }
 
-// sendEmail stands for the call to your mail provider. An error is retried, unless it is dedupe.Permanent(err).
+// sendEmail stands in for the call to your mail provider. Errors are retried unless wrapped with dedupe.Permanent.
 func sendEmail(_ context.Context, e email) error {
 	fmt.Printf("sending %q to %q\n", e.ID, e.To)
 	return nil

@@ -18,16 +18,16 @@ import (
 // worker's message is stored together with the HTTP response, and is then sent to SQS. A retry with the same
 // Idempotency-Key header gets the stored response. The page then polls for the worker's result.
 
-// Order is what the page sends. The price is the server's business.
+// Order is the request body that the page sends. It has no price, because the server determines that.
 type Order struct {
 	Item string `json:"item"`
 	Card string `json:"card"` // a token, never a card number
 }
 
-// Payment is what the page gets.
+// Payment is the response body that the API returns to the page.
 type Payment struct {
 	Status  string `json:"status"`            // pending, confirming, paid, failed or terminated
-	Receipt string `json:"receipt,omitempty"` // the provider's id
+	Receipt string `json:"receipt,omitempty"` // the provider's charge ID
 }
 
 type api struct {
@@ -36,7 +36,7 @@ type api struct {
 	client *dedupe.Client
 }
 
-// API returns the routes under /payments. They work until ctx ends. The zero cfg is fine.
+// API returns a handler for the /payments routes, which is usable until ctx is done. cfg may be the zero value.
 func (s Shop) API(ctx context.Context, cfg dedupe.Config) (http.Handler, error) {
 	records := dynamo.Table(s.Table)
 	sender := sqs.NewSender(sqs.SenderConfig{})
@@ -48,7 +48,7 @@ func (s Shop) API(ctx context.Context, cfg dedupe.Config) (http.Handler, error) 
 	if err != nil {
 		return nil, err
 	}
-	// The relay sends what a killed API had stored, even if the customer never comes back.
+	// If the API crashes after storing a message, the relay sends it, even if the customer never retries.
 	relay, err := outbox.NewRelay(client, operationAccept)
 	if err != nil {
 		return nil, err
@@ -58,7 +58,7 @@ func (s Shop) API(ctx context.Context, cfg dedupe.Config) (http.Handler, error) 
 }
 
 func (s Shop) routes(records store.Store, cfg dedupe.Config) (http.Handler, *dedupe.Client, error) {
-	cfg.Transactional = true // accept has no effect until its completion is stored.
+	cfg.Transactional = true // The handler has no side effects until its completion is stored.
 	e, err := idemhttp.New(records, idemhttp.Config{Tenant: s.Customer, Dedupe: cfg})
 	if err != nil {
 		return nil, nil, err
@@ -71,7 +71,8 @@ func (s Shop) routes(records store.Store, cfg dedupe.Config) (http.Handler, *ded
 	return mux, e.Dedupe(), nil
 }
 
-// handleCreatePayment passes the customer's key on to the worker. One write stores both the response and the message.
+// handleCreatePayment enqueues a charge under the customer's idempotency key. The response and the message are stored
+// in a single write.
 func (a api) handleCreatePayment(ctx context.Context, op *dedupe.Operation, o Order) (Payment, error) {
 	if o.Item != "coffee" {
 		return Payment{}, idemhttp.Fail(http.StatusUnprocessableEntity, "unknown_item", "We only sell coffee.")
@@ -84,7 +85,7 @@ func (a api) handleCreatePayment(ctx context.Context, op *dedupe.Operation, o Or
 		dedupe.OutboxMessage{To: a.Queue, Key: op.Key().ID, Body: body})
 }
 
-// handlePaymentStatus looks among the customer's own payments, so a stolen key reveals nothing.
+// handlePaymentStatus looks only at the customer's own payments, so a stolen key reveals nothing.
 func (a api) handlePaymentStatus(w http.ResponseWriter, r *http.Request) {
 	key := dedupe.Key{Tenant: a.Customer(r), Operation: operationCharge, ID: r.PathValue("key")}
 	if key.Validate() != nil {
@@ -101,8 +102,9 @@ func (a api) handlePaymentStatus(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(payment)
 }
 
-// loadPayment reads the status of the worker's operation. It has no record while the message waits in the queue.
-// "failed" proves that nothing was charged. "terminated" does not: for example, an operator has ended the payment.
+// loadPayment reads the status of the worker's operation. The operation has no record while its message is still
+// queued. "failed" guarantees that nothing was charged. "terminated" does not: an operator may have ended the payment,
+// for example.
 func (a api) loadPayment(ctx context.Context, key dedupe.Key) (Payment, error) {
 	status, err := dedupe.StatusOf[string](ctx, a.client, key)
 	switch {
@@ -110,7 +112,7 @@ func (a api) loadPayment(ctx context.Context, key dedupe.Key) (Payment, error) {
 		return Payment{}, err
 	case status.State == dedupe.StateCompleted:
 		return Payment{Status: "paid", Receipt: status.ProviderIDs[operationCharge]}, nil
-	case status.State == dedupe.StateFailed: // Only this state lets the customer order again.
+	case status.State == dedupe.StateFailed: // Only in this state is it safe for the customer to reorder.
 		return Payment{Status: "failed"}, nil
 	case status.State == dedupe.StateTerminated, status.State == dedupe.StatePartial,
 		status.State == dedupe.StateDeclined:

@@ -1,4 +1,4 @@
-// Command uploads imports each upload to an S3 bucket once.
+// Command uploads imports each file uploaded to an S3 bucket and skips duplicate notifications.
 package main
 
 import (
@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// Event has the members that this program needs. The type events.S3Event of aws-lambda-go fits too.
+// Event holds the S3 notification fields that this program needs. You can also use events.S3Event from aws-lambda-go.
 type Event struct {
 	Records []struct {
 		S3 struct {
@@ -50,7 +50,7 @@ func config(queueURL string) consumer.Config {
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // A second Ctrl-C ends the process at once.
+	context.AfterFunc(ctx, stop) // A second Ctrl-C exits immediately.
 	if err := consumer.Run(ctx, config(os.Getenv("QUEUE_URL"))); err != nil {
 		log.Fatal(err)
 	}

@@ -7,19 +7,20 @@ import (
 	"sync"
 )
 
-// progressLinesInPipe limits the progress lines in a pipe or a file, where a line cannot be overwritten.
+// progressLinesInPipe is the maximum number of progress lines written to a pipe or file, where a line cannot be
+// overwritten.
 const progressLinesInPipe = 4
 
-// A display writes text to standard output and the progress to standard error. On a terminal, it keeps the progress
-// in one line below the text. It is safe for concurrent use.
+// A display writes text to standard output and progress updates to standard error. On a terminal, progress is shown on
+// a single line below the text. It is safe for concurrent use.
 type display struct {
 	text, progress io.Writer
 	terminal       bool
 	total          int
 
 	mu           sync.Mutex
-	currentLine  string // the progress that the terminal shows
-	linesPrinted int    // of progress, in a pipe
+	currentLine  string // progress line currently shown on the terminal
+	linesPrinted int    // number of progress lines written to a pipe or file
 }
 
 func newDisplay(o options, stdout, stderr io.Writer, total int) *display {
@@ -69,7 +70,8 @@ func (d *display) endProgress() {
 	d.replaceLineLocked("")
 }
 
-// replaceLineLocked erases with spaces, because not every terminal knows escape codes.
+// replaceLineLocked overwrites the progress line. It erases the old one with spaces, because not all terminals support
+// escape codes.
 func (d *display) replaceLineLocked(line string) {
 	if line != d.currentLine {
 		fmt.Fprintf(d.progress, "\r%*s\r%s", len(d.currentLine), "", line)

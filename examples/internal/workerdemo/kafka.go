@@ -25,17 +25,17 @@ const (
 	partitions      = 6
 )
 
-// openKafkaTopic opens the topic at the given brokers. Without any, it starts a broker in this process.
+// openKafkaTopic opens the topic on the given brokers. If brokers is empty, it starts an in-process broker.
 func openKafkaTopic(ctx context.Context, brokers string) (queue.Source, requestSender, string, error) {
 	addresses := strings.Split(brokers, ",")
 	where := "the Kafka topic " + defaultTopic + " at " + brokers
 	// Add kgo.DialTLS() or kgo.SASL(…) here if your brokers need them.
 	options := []kgo.Opt{
-		// A short session frees a killed worker's partitions sooner. Kafka's default is 45 s.
+		// A short session timeout frees a killed worker's partitions sooner. Kafka's default is 45 s.
 		kgo.SessionTimeout(6 * time.Second), kgo.HeartbeatInterval(2 * time.Second),
 	}
 	if brokers == "" {
-		var network kfake.VirtualNetwork // It opens no port, and the broker ends with the process.
+		var network kfake.VirtualNetwork // No real port is opened. The broker runs until the process exits.
 		broker, err := kfake.NewCluster(kfake.Ports(9092), kfake.ListenFn(network.Listen))
 		if err != nil {
 			return nil, nil, "", err
@@ -57,7 +57,8 @@ func openKafkaTopic(ctx context.Context, brokers string) (queue.Source, requestS
 	return src, sendKafka(producer), where, nil
 }
 
-// sendKafka sends the attributes as headers. The charge is the Kafka key, so that its refunds run in order.
+// sendKafka returns a sender that maps attributes to Kafka headers. It uses the charge ID as the record key, so that
+// refunds of the same charge run in order.
 func sendKafka(producer *kgo.Client) requestSender {
 	return func(ctx context.Context, reqs []inputMessage) (ids []string, err error) {
 		var records []*kgo.Record
@@ -92,7 +93,7 @@ func makeTopics(ctx context.Context, client *kgo.Client, names ...string) error 
 	}
 	made, err := admin.CreateTopics(ctx, partitions, -1, nil, missing...)
 	for _, topic := range made {
-		if !errors.Is(topic.Err, kerr.TopicAlreadyExists) { // another worker was faster
+		if !errors.Is(topic.Err, kerr.TopicAlreadyExists) { // Another worker may have created it first.
 			err = errors.Join(err, topic.Err)
 		}
 	}
@@ -102,7 +103,7 @@ func makeTopics(ctx context.Context, client *kgo.Client, names ...string) error 
 	return awaitTopics(ctx, client, missing)
 }
 
-// awaitTopics waits until every broker knows the topics. Brokers learn of a new topic with a delay.
+// awaitTopics waits until every broker knows about the topics, because new topics take time to propagate.
 func awaitTopics(ctx context.Context, client *kgo.Client, names []string) error {
 	req := kmsg.NewPtrMetadataRequest()
 	for _, name := range names {

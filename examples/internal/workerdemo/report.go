@@ -20,16 +20,16 @@ import (
 // progressTracker counts the consumer's events and detects the end of the run.
 type progressTracker struct {
 	show    *display
-	runName string // ends this run's keys; a server may hold messages of other runs
+	runName string // suffix of this run's keys; the queue may also hold messages from other runs
 
 	mu        sync.Mutex
 	counts    progressCounts
 	keys      map[dedupe.Key]bool
-	unsent    int                       // requests of the input that are not sent yet
-	sent      []string                  // the ids of this run's messages
+	unsent    int                       // number of input requests not yet sent
+	sent      []string                  // IDs of this run's messages
 	waiting   map[string]bool           // sent, but not finished
-	finished  map[string]consumer.Event // A message can finish before the sender learns its id.
-	completed map[dedupe.Key]bool       // during this run, and not by an earlier one
+	finished  map[string]consumer.Event // by message ID; may include IDs that are not in sent yet
+	completed map[dedupe.Key]bool       // operations completed by this run rather than an earlier one
 	unknown   map[dedupe.Key]bool
 	sending   bool
 	done      chan struct{}
@@ -48,7 +48,7 @@ func newProgressTracker(runName string, total int, show *display) *progressTrack
 	}
 }
 
-// onDelivery counts the end of one delivery.
+// onDelivery updates the counts when a delivery finishes.
 func (t *progressTracker) onDelivery(e consumer.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -77,7 +77,7 @@ func (t *progressTracker) onDelivery(e consumer.Event) {
 	t.updateProgressLocked()
 }
 
-// onTransition notes which operations are unknown, and which complete.
+// onTransition tracks which operations have completed and which have an unknown outcome.
 func (t *progressTracker) onTransition(o dedupe.Transition) {
 	if o.Err != nil {
 		return
@@ -114,7 +114,8 @@ func (t *progressTracker) markAllSent() {
 	t.updateProgressLocked()
 }
 
-// updateProgressLocked is called with mu held.
+// updateProgressLocked refreshes the progress line and closes done once every message has finished. The caller must
+// hold mu.
 func (t *progressTracker) updateProgressLocked() {
 	t.show.setProgress(len(t.sent)-len(t.waiting), len(t.unknown))
 	if !t.isDone && !t.sending && len(t.waiting) == 0 {
@@ -129,12 +130,13 @@ func (t *progressTracker) snapshot() (c progressCounts, keys []dedupe.Key, waiti
 	return t.counts, slices.Collect(maps.Keys(t.keys)), len(t.waiting)
 }
 
-// totals counts each message of the input once, by how it ended. Messages left over from other runs are not counted.
+// totals counts each input message once, by its final outcome. Messages left over from other runs are not counted.
 func (t *progressTracker) totals() messageTotals {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	m := messageTotals{input: len(t.sent) + t.unsent, unfinished: t.unsent, deadLetters: map[string]int{}}
-	// Event.Ran cannot tell the original from its duplicates: after a lost response, all copies end as replays.
+	// Count one message per completed key as paid. Event.Ran cannot identify the original message, because after a lost
+	// response every copy is eventually skipped.
 	uncounted := maps.Clone(t.completed)
 	for _, id := range t.sent {
 		e, finished := t.finished[id]
@@ -171,7 +173,7 @@ type runSummary struct {
 	messages messageTotals
 }
 
-// summarize reads every record from the store, so that the result does not rest on the worker's own counts.
+// summarize reads every record from the store, so that the result does not depend on the worker's own counts.
 func summarize(
 	ctx context.Context, client *dedupe.Client, watch *progressTracker, provider *bank.Bank,
 ) (runSummary, error) {
@@ -203,7 +205,7 @@ func summarize(
 	return s, nil
 }
 
-// print returns an error unless every refund took effect once.
+// print writes the summary to w. It returns an error unless every refund took effect exactly once.
 func (s runSummary) print(w io.Writer, asJSON bool) error {
 	if asJSON {
 		line, err := json.Marshal(s)

@@ -96,7 +96,7 @@ func Run(ctx context.Context, build ConfigBuilder, args []string, stdout, stderr
 	return runWithOptions(ctx, build, o, stdout, stderr)
 }
 
-// AppDependencies holds the parts that the demo gives to the application.
+// AppDependencies holds the dependencies that the demo provides to the application.
 type AppDependencies struct {
 	Source queue.Source
 	Store  store.Store
@@ -104,10 +104,10 @@ type AppDependencies struct {
 	Logger *slog.Logger
 }
 
-// A ConfigBuilder returns the application's settings. The demo shortens their waits, and adds its observers.
+// A ConfigBuilder returns the application's settings. The demo shortens their timeouts and adds its own observers.
 type ConfigBuilder func(AppDependencies) consumer.Config
 
-// shortenWaits lets a run end within seconds. Keep the defaults in production.
+// shortenWaits reduces timeouts and backoffs so that the demo finishes in seconds. Keep the defaults in production.
 func shortenWaits(cfg *consumer.Config) {
 	cfg.Backoff = 200 * time.Millisecond
 	cfg.MaxBackoff = time.Second
@@ -225,5 +225,5 @@ func sendRequests(ctx context.Context, p backends, reqs []inputMessage, watch *p
 	return nil
 }
 
-// sendBatchSize is the most messages that SQS takes in one call.
+// sendBatchSize is the maximum number of messages that SQS accepts in one call.
 const sendBatchSize = 10

@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A requestSender sends requests, and returns the ids of their messages.
+// A requestSender sends requests and returns their message IDs.
 type requestSender = func(context.Context, []inputMessage) ([]string, error)
 
 // sendSQS sends requests as a producer would.
@@ -62,8 +62,8 @@ func sendSQS(client *awssqs.Client, url string, o options) requestSender {
 	}
 }
 
-// setFIFOGroupByCharge puts the refunds of one charge into one group. Each message gets its own deduplication id.
-// Otherwise SQS would drop the input's duplicates for five minutes.
+// setFIFOGroupByCharge puts all refunds of a charge in the same message group. Each message gets a unique deduplication
+// ID, because otherwise SQS would drop the intentional duplicates within its five-minute deduplication window.
 func setFIFOGroupByCharge(e *types.SendMessageBatchRequestEntry, r inputMessage) {
 	e.MessageGroupId = aws.String(cmp.Or(r.chargeID(), "unreadable"))
 	e.MessageDeduplicationId = aws.String(rand.Text())
@@ -97,8 +97,8 @@ var bundledInput []byte
 // inputMessage is one line of the input: a message as a producer would send it.
 type inputMessage struct {
 	Attributes map[string]string `json:"attributes"`
-	Body       json.RawMessage   `json:"body"` // sent as it stands
-	Text       string            `json:"text"` // replaces Body if the body is not JSON
+	Body       json.RawMessage   `json:"body"` // sent verbatim
+	Text       string            `json:"text"` // used instead of Body for a payload that is not JSON
 }
 
 func (m inputMessage) payload() []byte {
@@ -108,14 +108,14 @@ func (m inputMessage) payload() []byte {
 	return m.Body
 }
 
-// chargeID returns the request's charge, or "" if the body is malformed.
+// chargeID returns the request's charge ID, or "" if the body is malformed.
 func (m inputMessage) chargeID() string {
 	var body struct{ Charge string }
 	_ = json.Unmarshal(m.payload(), &body) // Malformed requests are sent too. The worker must reject them.
 	return body.Charge
 }
 
-// readInput reads the requests and adds the run's name to their keys.
+// readInput reads the requests and appends runName to their keys.
 func readInput(path, runName string) ([]inputMessage, error) {
 	data := bundledInput
 	if path != "" {
@@ -146,7 +146,7 @@ func readInput(path, runName string) ([]inputMessage, error) {
 			r.Attributes = map[string]string{}
 		}
 		if _, ok := r.Attributes[queue.DefaultCreatedAtAttribute]; !ok {
-			r.Attributes[queue.DefaultCreatedAtAttribute] = made // once, before the first attempt to send
+			r.Attributes[queue.DefaultCreatedAtAttribute] = made // set once, before the first send attempt
 		}
 		reqs = append(reqs, r)
 	}

@@ -13,16 +13,16 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A refundTimeline prints what happens to one refund. Each line reports an event of the worker or the bank, so a run
-// against existing records shows only skipped messages.
+// A refundTimeline prints what happens to one refund. Each line reports an actual event from the worker or the bank, so
+// a run against existing records shows only skipped messages.
 type refundTimeline struct {
 	show       *display
 	key        dedupe.Key
 	started    time.Time
-	reportWait sync.Once // A waiting message can be redelivered many times.
+	reportWait sync.Once // reports a waiting duplicate only once, even if it is redelivered many times
 }
 
-// startTimeline follows the first refund whose response will be lost, or else the first request.
+// startTimeline follows the first refund whose response will be lost, or the first request if there is none.
 func startTimeline(show *display, operation string, reqs []inputMessage) *refundTimeline {
 	keyOf := func(m inputMessage) dedupe.Key {
 		id := m.Attributes[queue.DefaultKeyAttribute]
@@ -57,7 +57,7 @@ func (r *refundTimeline) onTransition(t dedupe.Transition) {
 		return
 	}
 	switch {
-	case t.From == t.To: // A renewed lease, for example.
+	case t.From == t.To: // Ignore writes that keep the state, such as lease renewals.
 	case t.To == dedupe.StateInProgress:
 		r.print("worker", "claims the key, and runs the handler")
 	case t.To == dedupe.StateUnknown:

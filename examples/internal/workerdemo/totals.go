@@ -9,12 +9,12 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// messageTotals says how the messages of the input ended. The other fields add up to input.
+// messageTotals counts the input messages by final outcome. The other fields add up to input.
 type messageTotals struct {
 	input       int
 	paid        int
 	duplicates  int
-	deadLetters map[string]int // by explanation
+	deadLetters map[string]int // keyed by the result of explainDeadLetter
 	unfinished  int            // 0 unless the run was interrupted
 }
 
@@ -35,7 +35,7 @@ func (m messageTotals) print(w io.Writer) {
 	}
 }
 
-// explainDeadLetter says what a reason means with this bank. It returns other reasons as they are.
+// explainDeadLetter describes what a dead-letter reason means in this demo. Unrecognized reasons are returned as is.
 func explainDeadLetter(reason string) string {
 	switch reason {
 	case deadletter.Failed:

@@ -22,7 +22,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// backends are the source, the store and the producer of a run.
+// backends holds the source, store and producer that a run uses.
 type backends struct {
 	source      queue.Source
 	store       store.Store
@@ -32,7 +32,8 @@ type backends struct {
 
 func newRunName() string { return strings.ToLower(rand.Text()[:8]) }
 
-// openBackends picks the backends: in this process, unless a flag names a queue, a table or brokers.
+// openBackends opens the source and the store. They run in-process unless a flag specifies an external queue, table or
+// Kafka cluster.
 func openBackends(ctx context.Context, o options) (backends, error) {
 	if err := o.validate(); err != nil {
 		return backends{}, err
@@ -68,7 +69,7 @@ func openBackends(ctx context.Context, o options) (backends, error) {
 	return p, err
 }
 
-// embeddedAWS is SQS and DynamoDB in this process, made when first needed.
+// embeddedAWS is an in-process SQS and DynamoDB emulator that is created on first use.
 type embeddedAWS struct{ server *awstest.Server }
 
 func (e *embeddedAWS) config() aws.Config {
@@ -82,7 +83,7 @@ func (e *embeddedAWS) config() aws.Config {
 }
 
 func openSQSQueue(ctx context.Context, o options, local *embeddedAWS) (queue.Source, requestSender, string, error) {
-	cfg := sqs.Config{WaitTime: time.Second} // A short poll lets the demo end soon.
+	cfg := sqs.Config{WaitTime: time.Second} // A short poll lets the demo exit promptly.
 	suffix, kind := "", "SQS queue"
 	if o.fifo {
 		suffix, kind = fifoSuffix, "SQS FIFO queue"
@@ -119,10 +120,10 @@ func openDynamoTable(ctx context.Context, o options, local *embeddedAWS) (store.
 		return s, "a DynamoDB table in this process", err
 	}
 	s := dynamo.Table(o.table)
-	return s, "the DynamoDB table " + o.table, s.Check(ctx) // No input is sent if the table is missing.
+	return s, "the DynamoDB table " + o.table, s.Check(ctx) // Detect a missing table before sending any input.
 }
 
-// Names on the embedded server.
+// Resource names used on the embedded AWS emulator.
 const (
 	defaultQueue = "claimonce-refunds"
 	defaultTable = "claimonce"
@@ -130,7 +131,7 @@ const (
 	arnPrefix    = "arn:aws:sqs:us-east-1:000000000000:"
 )
 
-// makeQueue makes a queue with dead letters, as localstack/setup does on a server.
+// makeQueue creates a queue and its dead-letter queue, as localstack/setup does for an external server.
 func makeQueue(ctx context.Context, client *awssqs.Client, suffix string) (url string, err error) {
 	work, dead := defaultQueue+suffix, defaultQueue+"-dlq"+suffix
 	_, err = client.CreateQueue(ctx, &awssqs.CreateQueueInput{
@@ -153,7 +154,8 @@ func makeQueue(ctx context.Context, client *awssqs.Client, suffix string) (url s
 	return aws.ToString(out.QueueUrl), nil
 }
 
-// withFIFOAttribute adds the FIFO attribute. A standard queue rejects this attribute, even with the value false.
+// withFIFOAttribute sets FifoQueue for FIFO queues only. A standard queue rejects this attribute, even with the value
+// false.
 func withFIFOAttribute(suffix string, attrs map[string]string) map[string]string {
 	if suffix == fifoSuffix {
 		attrs["FifoQueue"] = "true"

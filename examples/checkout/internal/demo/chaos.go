@@ -21,14 +21,15 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// The faults of a chaos test. The README has the same numbers.
+// Fault injection settings for the chaos test. The README quotes these numbers.
 const (
-	apiLossPercent = 10                    // of the API's responses
-	awsLossPercent = 2                     // of the responses to writes in the table and the queue
-	killWithin     = 60 * time.Millisecond // after a payment has started
+	apiLossPercent = 10                    // share of API responses that are dropped
+	awsLossPercent = 2                     // share of DynamoDB and SQS write responses that are dropped
+	killWithin     = 60 * time.Millisecond // maximum delay between starting a payment and killing a process
 )
 
-// runChaosTest plays n payments and n kills, lets the shop recover, and prints the report.
+// runChaosTest makes n payments, killing one process during each. It then waits for the shop to recover and prints the
+// report.
 func (s *shopHarness) runChaosTest(ctx context.Context, n int, stdout, stderr io.Writer) error {
 	began := time.Now()
 	shopping, leave := context.WithCancel(ctx)
@@ -42,7 +43,7 @@ func (s *shopHarness) runChaosTest(ctx context.Context, n int, stdout, stderr io
 		}
 		if i%100 == 0 || i == n {
 			fmt.Fprintf(stderr, "%d payments started, %d processes killed\n", i, i)
-			backoff.Sleep(ctx, 1500*time.Millisecond) // Some workers must live long enough to meet a timeout.
+			backoff.Sleep(ctx, 1500*time.Millisecond) // Some workers must live long enough to hit a timeout.
 		}
 	}
 	recoveryErr := s.awaitRecovery(ctx, c)
@@ -64,7 +65,7 @@ func (s *shopHarness) runChaosTest(ctx context.Context, n int, stdout, stderr io
 
 func (s *shopHarness) addFaults() {
 	s.network.lossPercent.Store(apiLossPercent)
-	// Without latency, a payment would be over before the next kill.
+	// Without latency, a payment would finish before the next kill.
 	latency := func(ctx context.Context, _ awstest.Call) { backoff.Sleep(ctx, backoff.FullJitter(4*time.Millisecond)) }
 	for _, operation := range []string{"PutItem", "SendMessageBatch", "DeleteMessageBatch"} {
 		drop := awstest.DropResponse(operation)
@@ -74,7 +75,7 @@ func (s *shopHarness) addFaults() {
 	}
 }
 
-// payAndKill begins a payment, and kills a random process while the payment is under way.
+// payAndKill starts a payment and kills a random process while the payment is in flight.
 func (s *shopHarness) payAndKill(ctx context.Context, c *simulatedCustomers, i int) error {
 	key := fmt.Sprint("order-", i)
 	card := "tok_ok"
@@ -100,7 +101,8 @@ func (s *shopHarness) payAndKill(ctx context.Context, c *simulatedCustomers, i i
 	return victim.start(ctx)
 }
 
-// awaitRecovery waits for an empty queue too, because any message in it could still cause a second charge.
+// awaitRecovery waits until every customer has a result and the queue is empty. The queue must drain because any
+// remaining message could still cause a second charge.
 func (s *shopHarness) awaitRecovery(ctx context.Context, c *simulatedCustomers) error {
 	for deadline := time.Now().Add(5 * time.Minute); ; {
 		waiting := c.waiting.Load()
@@ -116,7 +118,7 @@ func (s *shopHarness) awaitRecovery(ctx context.Context, c *simulatedCustomers) 
 	}
 }
 
-// simulatedCustomers do with package client what the page does with pay.js.
+// simulatedCustomers makes payments the way the web page does, using retryhttp instead of pay.js.
 type simulatedCustomers struct {
 	url     string
 	http    http.Client
@@ -124,8 +126,8 @@ type simulatedCustomers struct {
 	waiting atomic.Int64
 
 	mu       sync.Mutex
-	receipts map[string][]string // by key: the id that each visit saw, or ""
-	err      error               // why the first visit without a receipt ended
+	receipts map[string][]string // receipt ID seen by each visit ("" if none), by idempotency key
+	err      error               // first error that ended a visit
 }
 
 type paymentResponse struct {
@@ -176,7 +178,7 @@ func (c *simulatedCustomers) callShopAPI(
 	return p, err
 }
 
-// A chaosReport is the last line of a chaos test. The example's README explains its fields.
+// A chaosReport is printed as the last line of a chaos test's output. The example's README explains its fields.
 type chaosReport struct {
 	Payments      int     `json:"payments"`
 	Charges       int     `json:"charges"`
@@ -187,8 +189,8 @@ type chaosReport struct {
 	Seconds       float64 `json:"seconds"`
 }
 
-// compareReceipts checks the receipts that customers saw against the provider's.
-// It trusts nothing that claimonce stored.
+// compareReceipts checks the receipts that customers saw against the provider's. It does not rely on claimonce's own
+// records.
 func compareReceipts(seen, charged map[string][]string) chaosReport {
 	r := chaosReport{Payments: len(seen)}
 	for _, ids := range charged {
@@ -210,7 +212,7 @@ func (r chaosReport) err() error {
 	return nil
 }
 
-// countUnresolved counts the records of the API and the worker that still need work.
+// countUnresolved counts the API and worker records that still need work.
 func countUnresolved(ctx context.Context) (unresolved int, _ error) {
 	records := dynamo.Table(table)
 	q := store.Query{Full: true}

@@ -1,7 +1,7 @@
-// Package demo runs the shop and tries to break it. You need none of this in your own program.
+// Package demo runs the shop and tries to break it. You don't need any of this in your own program.
 //
-// The first process stands in for SQS, DynamoDB and a load balancer. It starts its own executable three more times:
-// as the API, the worker and the provider. Those are the processes that get killed.
+// The parent process stands in for SQS, DynamoDB and a load balancer. It starts its own executable three more times: as
+// the API, the worker and the provider. Those are the processes that get killed.
 package demo
 
 import (
@@ -97,7 +97,7 @@ func (s *shopHarness) routes(web fs.FS) http.Handler {
 	return http.NewCrossOriginProtection().Handler(mux)
 }
 
-// serveState tells the panel which parts are up, and what has happened to one order.
+// serveState tells the panel which parts are up and what has happened to one order.
 func (s *shopHarness) serveState(w http.ResponseWriter, r *http.Request) {
 	key := r.PathValue("key")
 	up := map[string]bool{"network": s.network.lossPercent.Load() == 0}
@@ -112,7 +112,7 @@ func (s *shopHarness) serveState(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(state)
 }
 
-// serveStopOrStart stops or starts a part, for the panel's buttons.
+// serveStopOrStart handles the panel buttons that stop or start a part of the shop.
 func (s *shopHarness) serveStopOrStart(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("part")
 	stop := r.PathValue("action") == "stop"

@@ -31,13 +31,13 @@ var errCrashed = errors.New("ended by itself")
 type restartableProcess struct {
 	settings childSettings
 	onCrash  func(error)
-	address  atomic.Pointer[string] // the first word that the child printed; nil while it is down
+	address  atomic.Pointer[string] // address printed by the child at startup; nil while the child is down
 
 	mu   sync.Mutex
-	stop func() // nil while it is down
+	stop func() // kills the child; nil if it is not running
 }
 
-// start returns when the child is ready. The child outlives ctx.
+// start launches the child process and waits until it is ready. Canceling ctx does not stop the child.
 func (p *restartableProcess) start(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -47,10 +47,10 @@ func (p *restartableProcess) start(ctx context.Context) error {
 	program, programErr := os.Executable()
 	settings, settingsErr := json.Marshal(p.settings)
 	ctx, kill := context.WithCancel(context.WithoutCancel(ctx))
-	cmd := exec.CommandContext(ctx, program) //nolint:gosec // It is this program.
+	cmd := exec.CommandContext(ctx, program) //nolint:gosec // The command is our own executable.
 	cmd.Env = append(os.Environ(), envChild+"="+string(settings))
 	cmd.Stderr = os.Stderr
-	_, inErr := cmd.StdinPipe() // The pipe closes when this process ends, and the child then ends too.
+	_, inErr := cmd.StdinPipe() // The pipe closes when this process exits, which makes the child exit too.
 	out, outErr := cmd.StdoutPipe()
 	if err := errors.Join(programErr, settingsErr, inErr, outErr, cmd.Start()); err != nil {
 		kill()
@@ -74,7 +74,7 @@ func (p *restartableProcess) start(ctx context.Context) error {
 	return nil
 }
 
-// kill sends SIGKILL, and returns when the child is gone.
+// kill sends SIGKILL and waits for the child to exit.
 func (p *restartableProcess) kill() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -85,9 +85,11 @@ func (p *restartableProcess) kill() {
 	}
 }
 
-// ServeHTTP acts as a load balancer. 503 means that the child got nothing. After 502, it may have got the request.
+// ServeHTTP acts as a load balancer. It responds with 503 if the request never reached the child, and with 502 if it
+// may have.
 func (p *restartableProcess) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	// The server closes a request's body when the response begins. A proxy that still reads it drops the connection.
+	// Buffer the request body. The server closes it once the response starts, and the proxy would drop the connection
+	// if it were still reading.
 	body, err := io.ReadAll(r.Body)
 	r.Body = io.NopCloser(bytes.NewReader(body))
 	address := p.address.Load()
@@ -116,7 +118,7 @@ type childSettings struct {
 	Guess                          bool
 }
 
-// serveAndPrintAddress serves h until ctx ends, and tells the first process where.
+// serveAndPrintAddress serves h until ctx is done, and prints the listening address for the parent process.
 func serveAndPrintAddress(ctx context.Context, h http.Handler) error {
 	server := httptest.NewServer(h)
 	defer server.Close()
@@ -126,7 +128,8 @@ func serveAndPrintAddress(ctx context.Context, h http.Handler) error {
 }
 
 func runChild(ctx context.Context, settings string) error {
-	// Ctrl-C reaches all four processes. A child ignores it and ends with its parent, which closes standard input.
+	// Ctrl-C reaches all four processes. A child ignores it and exits when its parent does, which closes the child's
+	// stdin.
 	ctx = context.WithoutCancel(ctx)
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin)
@@ -151,11 +154,11 @@ func runChild(ctx context.Context, settings string) error {
 		return serveAndPrintAddress(ctx, api)
 	case partWorker:
 		cfg := s.Worker()
-		cfg.Source = sqs.Queue(c.Queue, sqs.Config{WaitTime: time.Second}) // A killed worker's poll must end soon.
+		cfg.Source = sqs.Queue(c.Queue, sqs.Config{WaitTime: time.Second}) // Keep a killed worker's poll short.
 		cfg.Dedupe.Observe = c.Timeline.postTransition
 		return runWorker(ctx, cfg, logger, c.Guess)
 	}
-	// A provider that recognized keys would hide the shop's mistakes.
+	// The provider ignores idempotency keys, because deduplicating requests would hide bugs in the shop.
 	provider, err := fakebank.Open(fakebank.Config{KeyBehavior: fakebank.IgnoresKeys, Journal: c.Journal})
 	if err != nil {
 		return err
@@ -163,7 +166,7 @@ func runChild(ctx context.Context, settings string) error {
 	return serveAndPrintAddress(ctx, provider)
 }
 
-// runWorker runs the worker with seconds in place of minutes.
+// runWorker runs the worker with its timeouts shortened from minutes to seconds.
 func runWorker(ctx context.Context, cfg consumer.Config, logger *slog.Logger, guess bool) error {
 	cfg.Logger = logger
 	if guess {

@@ -33,16 +33,17 @@ const (
 )
 
 // A shopHarness is the demo's infrastructure: a fake SQS and DynamoDB, a load balancer, and the child processes that
-// get killed (API, worker and provider). It lives in the parent process, and the queue and the table end with it.
+// get killed (API, worker and provider). It lives in the parent process, and the queue and table are lost when that
+// process exits.
 type shopHarness struct {
 	aws      *awstest.Server
-	dir      string // of the provider's journal
+	dir      string // directory that holds the provider's journal
 	parts    map[string]*restartableProcess
 	network  lossyProxy
 	timeline orderTimeline
 	front    *httptest.Server
 	provider *fakebank.Client
-	lookups  atomic.Int64 // from reconcilers to the provider
+	lookups  atomic.Int64 // number of lookups that reconcilers sent to the provider
 }
 
 func newShopHarness(crashed func(error)) *shopHarness {
@@ -90,7 +91,7 @@ func (s *shopHarness) close() {
 	_ = os.RemoveAll(s.dir)
 }
 
-// receiptsByKey returns the provider's receipt ids for each of the customers' keys.
+// receiptsByKey returns the provider's receipt IDs, grouped by the customer's idempotency key.
 func (s *shopHarness) receiptsByKey(ctx context.Context) (map[string][]string, error) {
 	all, err := s.provider.Find(ctx, "")
 	byKey := map[string][]string{}
@@ -102,9 +103,10 @@ func (s *shopHarness) receiptsByKey(ctx context.Context) (map[string][]string, e
 
 const queueName = "work"
 
-// startFakeAWS serves a queue and a table from memory. It points the SDK of this process and of its children at them.
+// startFakeAWS starts an in-memory queue and table, and sets environment variables so that the AWS SDK uses them in
+// this process and its children.
 func (s *shopHarness) startFakeAWS(ctx context.Context) (queueURL string, err error) {
-	socket, err := s.aws.Listen("127.0.0.1:0") //nolint:contextcheck // It serves until the process ends.
+	socket, err := s.aws.Listen("127.0.0.1:0") //nolint:contextcheck // The server runs until the process exits.
 	if err != nil {
 		return "", err
 	}
@@ -128,19 +130,20 @@ func (s *shopHarness) startFakeAWS(ctx context.Context) (queueURL string, err er
 	return queueURL, errors.Join(queueErr, tableErr)
 }
 
-// countQueuedMessages counts the messages in the queue, and in its dead-letter queue.
+// countQueuedMessages counts the messages in the queue and in its dead-letter queue.
 func (s *shopHarness) countQueuedMessages() (queued, dead int) {
 	return len(s.aws.Messages(queueName)), len(s.aws.Messages(queueName + "-dlq"))
 }
 
-// A lossyProxy plays the network between the customers and the API. It loses responses after the API has done its work.
+// A lossyProxy simulates an unreliable network between the customers and the API. It drops some responses after the API
+// has processed the request.
 type lossyProxy struct {
 	api         http.Handler
 	lossPercent atomic.Int64
 	replayed    atomic.Int64
 
 	mu        sync.Mutex
-	responses map[string][]string // by key
+	responses map[string][]string // response summaries, by idempotency key
 }
 
 func (p *lossyProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {

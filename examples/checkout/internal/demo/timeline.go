@@ -18,7 +18,7 @@ import (
 // parent process, so it survives when a worker is killed.
 type orderTimeline struct {
 	mu     sync.Mutex
-	events map[string][]timelineEvent // by key
+	events map[string][]timelineEvent // by idempotency key
 }
 
 type timelineEvent struct {
@@ -45,7 +45,7 @@ func (t *orderTimeline) eventsFor(key string) []timelineEvent {
 	return t.events[key]
 }
 
-// A timelineClient is the timeline's address, in a worker. If it is empty, no events are posted.
+// A timelineClient is the URL to which a worker posts timeline events. If it is empty, no events are posted.
 type timelineClient string
 
 func (c timelineClient) postEvent(ctx context.Context, key, tone, title, text string) {
@@ -61,12 +61,12 @@ func (c timelineClient) postEvent(ctx context.Context, key, tone, title, text st
 	if err != nil {
 		return
 	}
-	if response, err := http.DefaultClient.Do(r); err == nil { // A lost event harms no payment.
+	if response, err := http.DefaultClient.Do(r); err == nil { // Losing an event doesn't affect the payment.
 		_ = response.Body.Close()
 	}
 }
 
-// postTransition describes the record's transitions.
+// postTransition posts a description of a record's state change to the timeline.
 func (c timelineClient) postTransition(ctx context.Context, o dedupe.Transition) {
 	tell := func(tone, title, text string) { c.postEvent(ctx, o.Key.ID, tone, title, text) }
 	switch resolved := o.Event == "resolve"; {

@@ -1,4 +1,4 @@
-// Package bank simulates a payment provider that fails in every way. The prefix of a charge chooses the failure.
+// Package bank simulates an unreliable payment provider. The prefix of the charge ID determines how a request fails.
 package bank
 
 import (
@@ -37,7 +37,7 @@ type RefundRequest struct {
 	Currency  string
 }
 
-// journalEntry is one line of the provider's journal: money that was paid back.
+// journalEntry is one line of the provider's journal. It records a refund that was paid.
 type journalEntry struct {
 	ID        string      `json:"id"`
 	Key       string      `json:"key"`       // the downstream key that came with the request
@@ -56,11 +56,12 @@ type Bank struct {
 	paid     []journalEntry
 	byKey    map[string]journalEntry
 	voided   map[string]bool
-	attempts map[string]int // of a charge
-	file     *os.File       // nil: in memory
+	attempts map[string]int // number of refund attempts, by charge ID
+	file     *os.File       // nil if the journal is kept only in memory
 }
 
-// Open continues the journal in the file at path. With an empty path, the journal stays in memory.
+// Open returns a Bank that loads and appends to the journal file at path. If path is empty, the journal is kept only in
+// memory.
 func Open(path string) (*Bank, error) {
 	b := &Bank{byKey: map[string]journalEntry{}, voided: map[string]bool{}, attempts: map[string]int{}}
 	if path == "" {
@@ -91,7 +92,7 @@ func (b *Bank) Close() error {
 	return b.file.Close()
 }
 
-// simulateConnect fails if no request can be sent for the charge.
+// simulateConnect counts an attempt and returns ErrUnreachable if the charge's prefix calls for a connection failure.
 func (b *Bank) simulateConnect(charge string) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -105,7 +106,7 @@ func (b *Bank) simulateConnect(charge string) error {
 	return nil
 }
 
-// attemptCount is how often a charge's refund was tried.
+// attemptCount returns the number of refund attempts for charge.
 func (b *Bank) attemptCount(charge string) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -172,7 +173,8 @@ func (b *Bank) Void(key string) (id string, paid bool) {
 	return pay.ID, paid
 }
 
-// CountRefundsAndDuplicates counts the refunds of a set of references, and how many of them repeat an earlier refund.
+// CountRefundsAndDuplicates returns the number of refunds paid for the given references, and how many of those were
+// duplicates.
 func (b *Bank) CountRefundsAndDuplicates(of map[string]bool) (effects, double int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -2,7 +2,7 @@
 //
 //	go run ./examples/internal/workerdemo/geninput > examples/internal/workerdemo/refunds.jsonl
 //
-// It is the same on every run. The ids of charges say how the example's provider treats them.
+// The output is deterministic. The prefix of each charge ID determines how the example's provider treats it.
 package main
 
 import (
@@ -22,7 +22,7 @@ type inputLine struct {
 
 func (l inputLine) chargeID() string {
 	var body struct{ Charge string }
-	_ = json.Unmarshal(l.Body, &body) // Garbage has no charge.
+	_ = json.Unmarshal(l.Body, &body) // A malformed body yields an empty charge ID.
 	return body.Charge
 }
 
@@ -37,7 +37,7 @@ func (g *refundGenerator) randomTenant() string {
 	return pickRandom(g.rnd, "acme", "globex", "initech")
 }
 
-// randomKey looks like a UUIDv4. A real key needs a cryptographic random source.
+// randomKey returns a key formatted like a UUIDv4. A real key needs a cryptographic random source.
 func (g *refundGenerator) randomKey() string {
 	a, b := g.rnd.Uint64(), g.rnd.Uint64()
 	return fmt.Sprintf("%08x-%04x-4%03x-%x%03x-%012x",
@@ -77,15 +77,15 @@ func main() {
 
 func writeInput(w *bufio.Writer) error {
 	g := &refundGenerator{rnd: rand.New(rand.NewPCG(2026, 11))}
-	g.addRequests(6, "late_")     // paid, then no response: the outcome is unknown
-	g.addRequests(4, "lost_")     // never arrived, and no response either
+	g.addRequests(6, "late_")     // paid, but the response is lost, so the outcome is unknown
+	g.addRequests(4, "lost_")     // the request never reaches the bank and times out
 	g.addRequests(8, "disputed_") // declined
-	g.addRequests(10, "flaky_")   // unreachable at first: retried
-	g.addRequests(2, "broken_")   // unreachable forever: given up
+	g.addRequests(10, "flaky_")   // the bank is unreachable at first, but a retry succeeds
+	g.addRequests(2, "broken_")   // the bank is never reachable, so the worker gives up
 	g.addRequests(20, "slow_")
 	g.addRequests(980, "")
 	g.addSameKeyTwoTenants(5)
-	const faulty = 30 // These stay at the start, so that their waits overlap with the rest of the run.
+	const faulty = 30 // Keep the failing requests first so that their delays overlap with the rest of the run.
 	rest := g.out[faulty:]
 	g.rnd.Shuffle(len(rest), func(i, j int) { rest[i], rest[j] = rest[j], rest[i] })
 	g.addInProgressDuplicates()
@@ -116,7 +116,7 @@ func (g *refundGenerator) addSameKeyTwoTenants(n int) {
 	}
 }
 
-// addInProgressDuplicates sends the slow, late and declined ones again at once.
+// addInProgressDuplicates inserts two duplicates directly after each slow, late or declined request.
 func (g *refundGenerator) addInProgressDuplicates() {
 	var out []inputLine
 	for _, l := range g.out {
@@ -155,7 +155,8 @@ func (g *refundGenerator) addReusedKeys(n int) {
 	}
 }
 
-// addReformattedDuplicate is one request twice: the second with its members reordered and its amount spelled as 4200.0.
+// addReformattedDuplicate adds the same request twice. The second copy has its JSON fields reordered and its amount
+// written as 4200.0.
 func (g *refundGenerator) addReformattedDuplicate() {
 	attrs := map[string]string{"Idempotency-Key": g.randomKey(), "Tenant": "acme"}
 	g.out = append(g.out,
