@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A client keeps the records, and can read them back.
+// This example creates a client, runs an operation, and reads back its status.
 func ExampleNewClient() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {
@@ -36,7 +36,8 @@ func ExampleNewClient() {
 	// completed invoice 2026/17, attempt 1 <nil>
 }
 
-// A plain error proves nothing. AtLeastOnce runs the handler again, and AtMostOnce waits for an operator.
+// After a plain error, the side effect may or may not have happened. AtLeastOnce runs the handler again, whereas
+// AtMostOnce waits for an operator.
 func ExampleRecovery() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {
@@ -61,7 +62,8 @@ func ExampleRecovery() {
 	// voucher: runs=1 unknown=true
 }
 
-// A downstream system that remembers the highest fence can reject a worker whose attempt was taken over.
+// A downstream system that tracks the highest fencing token it has seen can reject writes from a worker that has lost
+// its lease.
 func ExampleOperation_Fence() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {
@@ -82,7 +84,7 @@ func ExampleOperation_Fence() {
 	// attempt 2 has the highest fence: true
 }
 
-// One observer prints each decision, and another counts duplicates.
+// One observer prints each transition, and another counts duplicates.
 func ExampleObservers() {
 	show := func(_ context.Context, o dedupe.Transition) { fmt.Println(o.Event, o.Outcome, o.To) }
 	duplicates := 0
@@ -108,7 +110,8 @@ func ExampleObservers() {
 	// duplicates: 1
 }
 
-// A queue loop passes what it knows about each message, and acts on the reply.
+// A custom receive loop passes each message's metadata as options, and uses the reply to decide what to do with the
+// message.
 func ExampleOption() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {
@@ -132,7 +135,7 @@ func ExampleOption() {
 		}
 	}
 	handle("order-17", time.Now())
-	handle("order-3", time.Now().AddDate(-1, 0, 0)) // The record of a first run would have expired by now.
+	handle("order-3", time.Now().AddDate(-1, 0, 0)) // The record of any earlier run would have expired by now.
 	// Output:
 	// order-17 is deleted: shipped
 	// order-3 is a dead letter; too old: true

@@ -68,7 +68,7 @@ func ExampleSameKey() {
 	// receipt="re_1" ok=true payments=1
 }
 
-// The bank is unavailable, and says when to come back.
+// The bank is rate limiting requests and specifies how long to wait before retrying.
 func ExampleRetryAfter() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {
@@ -85,7 +85,7 @@ func ExampleRetryAfter() {
 	// Output: retry 1m30s
 }
 
-// This bank stores a rejection under its key, so the retry needs another key.
+// This bank caches rejections by idempotency key, so the retry needs a new key.
 func ExampleRetryWithNewKey() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {
@@ -111,7 +111,7 @@ func ExampleRetryWithNewKey() {
 	// receipt="re_1" ok=true
 }
 
-// Unknown stops the retries, even under a recovery that would allow them.
+// Unknown prevents retries, even under a recovery that would allow them.
 func ExampleUnknown() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {
@@ -134,7 +134,7 @@ func ExampleUnknown() {
 	// unknown: true
 }
 
-// The customer is told once, and only after the record says that nothing will happen.
+// The customer is notified once, and only after the operation has been recorded as permanently failed.
 func ExampleGiveUp() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {

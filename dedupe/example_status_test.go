@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// refundStatus reports a refund's status to the customer who is logged in.
+// refundStatus reports a refund's status to the logged-in customer.
 func refundStatus(client *dedupe.Client) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		key := dedupe.Key{Tenant: customerOf(r), Operation: "refund", ID: r.PathValue("order")}
@@ -33,10 +33,10 @@ func refundStatus(client *dedupe.Client) http.HandlerFunc {
 	}
 }
 
-// customerOf stands for your own authentication.
+// customerOf is a placeholder for your own authentication.
 func customerOf(*http.Request) string { return "ann" }
 
-// An HTTP route tells a customer where a refund stands.
+// This example serves an HTTP endpoint that lets customers check the status of a refund.
 func ExampleStatusOf() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {
@@ -46,7 +46,7 @@ func ExampleStatusOf() {
 	mux := http.NewServeMux()
 	mux.Handle("GET /refunds/{order}", refundStatus(client))
 
-	// A worker has paid one refund, and has lost the bank's response for another.
+	// Simulate a worker that pays one refund and times out waiting for the bank's response to another.
 	for order, response := range map[string]error{"order-17": nil, "order-18": context.DeadlineExceeded} {
 		refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
 			return dedupe.Step(ctx, op, "refund", func(context.Context, string) (string, error) {

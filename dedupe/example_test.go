@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// Without a queue: one call that takes effect once for a key, however often it is made.
+// Do works without a queue. The operation takes effect once per key, no matter how many times Do is called.
 func ExampleDo() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {
@@ -35,8 +35,8 @@ func ExampleDo() {
 	// 43  true
 }
 
-// The bank is down for the first call, and declines the second. The hold at a wallet service is made once, and then
-// released.
+// The bank is down on the first attempt and declines the transfer on the second. The funds are reserved at a wallet
+// service only once, and are released after the decline.
 func ExampleStep() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A retry has a new time of sending, and is still the same request. Another amount is not.
+// A retry with a new sent_at timestamp still counts as the same request, but one with a different amount does not.
 func Example() {
 	rules := fingerprint.Config{Volatile: []string{"/sent_at"}}
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{Fingerprint: rules})

@@ -25,11 +25,11 @@ type FileStore struct {
 	dir string
 }
 
-// NewFileStore returns a Store that keeps its files in dir, which must be on a local file system that has hard links.
-// It creates a missing directory, accessible only to this user. Its parent must exist.
+// NewFileStore returns a Store that keeps its files in dir, which must be on a local file system that supports hard
+// links. If dir does not exist, it is created with access for the current user only. Its parent must already exist.
 //
-// A crash can leave a file whose name starts with "tmp-". It is harmless, and
-// may be removed when no process uses the directory.
+// A crash can leave behind files whose names start with "tmp-". They are harmless and can be removed when no process is
+// using the directory.
 func NewFileStore(dir string) (*FileStore, error) {
 	if dir == "" {
 		return nil, errors.New("keys: file: empty directory name")
@@ -42,8 +42,8 @@ func NewFileStore(dir string) (*FileStore, error) {
 	if made != nil && !errors.Is(made, fs.ErrExist) {
 		return nil, fmt.Errorf("keys: file: %w", made)
 	}
-	// The directory itself must survive a crash, even if another process has just created it. If we may not read the
-	// parent, somebody else set the directory up for us.
+	// Sync the parent so that the directory itself survives a crash, even if another process just created it. If the
+	// directory already existed, ignore a permission error: it means that someone else set the directory up for us.
 	err = syncDir(filepath.Dir(absolute))
 	if err != nil && (made == nil || !errors.Is(err, fs.ErrPermission)) {
 		return nil, fmt.Errorf("keys: file: %w", err)
@@ -70,8 +70,8 @@ func (s *FileStore) LoadOrSave(ctx context.Context, operation, candidate string)
 	key, err := readKeyFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		saved := s.save(path, candidate)
-		// Trust the file rather than the result of the link call. Another process may have won, or our own link may
-		// have succeeded despite an error.
+		// Trust the file rather than the result of the link call. Another process may have won the race, or our own
+		// link may have succeeded despite an error.
 		if key, err = readKeyFile(path); errors.Is(err, fs.ErrNotExist) && saved != nil {
 			err = saved
 		}
@@ -111,21 +111,21 @@ func (s *FileStore) Forget(ctx context.Context, operation string) error {
 	return nil
 }
 
-// path hashes the operation, which may hold slashes or be longer than a file
-// name. It is hexadecimal because some file systems ignore case.
+// path returns the path of the operation's key file. The name is hashed because it may contain slashes or be too long
+// for a file name, and the hash is hex-encoded because some file systems are case-insensitive.
 func (s *FileStore) path(operation string) string {
 	sum := sha256.Sum256([]byte(operation))
 	return filepath.Join(s.dir, hex.EncodeToString(sum[:])+keyFileSuffix)
 }
 
-// save writes and syncs a temporary file first, so that a crash never leaves half a key. It then links the file into
-// place. Unlike a rename, a link fails if the file exists, so the first key wins.
+// save writes key to a temporary file and syncs it before linking it into place, so that a crash never leaves a
+// partially written key. Unlike a rename, a link fails if the target exists, so the first key wins.
 func (s *FileStore) save(path, key string) error {
 	temp, err := os.CreateTemp(s.dir, tempPrefix+"*") // opened with O_EXCL
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(temp.Name()) }() // a leftover is harmless
+	defer func() { _ = os.Remove(temp.Name()) }() // a leftover temporary file is harmless
 	_, err = temp.WriteString(key + "\n")
 	if err == nil {
 		err = temp.Sync()
@@ -136,10 +136,10 @@ func (s *FileStore) save(path, key string) error {
 	return os.Link(temp.Name(), path)
 }
 
-// readKeyFile rejects a file that is not one complete line. The lost key may have been sent, so replacing it could
-// start a second operation.
+// readKeyFile returns the key stored at path, or an error if the file is not exactly one complete line. A corrupt key
+// must not be replaced, because the original may already have been sent and a new key would start a second operation.
 func readKeyFile(path string) (string, error) {
-	data, err := os.ReadFile(path) //nolint:gosec // the caller's directory and a hash
+	data, err := os.ReadFile(path) //nolint:gosec // path is the caller's directory joined with a hash
 	if err != nil {
 		return "", err
 	}

@@ -24,7 +24,7 @@ func ExampleRelay() {
 		log.Fatal(err)
 	}
 
-	// This stands for a producer that called postgres.SendTx, committed and died.
+	// Simulate a producer that called postgres.SendTx, committed, and then crashed.
 	key := dedupe.Key{Operation: "request-payout", ID: "4711"}
 	swap := func(e store.Precondition, next store.Record) (store.Record, error) {
 		return records.CompareAndSwap(ctx, key, e, next)
@@ -38,9 +38,9 @@ func ExampleRelay() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	// A relay leaves a message to its producer for a sixth of this short lease.
+	// The relay first gives the producer time to send the message itself (here, a sixth of the one-second lease).
 	time.Sleep(200 * time.Millisecond)
-	if err := relay.RunOnce(ctx); err != nil { // A service calls Run.
+	if err := relay.RunOnce(ctx); err != nil { // A long-running service would call Run instead.
 		log.Fatal(err)
 	}
 	fmt.Println("the pass found", relay.Backlogs()[key.Operation].Unsent, "record")

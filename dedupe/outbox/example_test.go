@@ -34,7 +34,8 @@ func ExampleSend() {
 	// Output: to receipts: refunded
 }
 
-// A producer sends its committed messages at once, without waiting for a relay. A second Flush finds nothing to send.
+// A producer calls Flush to send its committed messages without waiting for a relay. A second Flush finds nothing to
+// send.
 func ExampleFlush() {
 	ctx := context.Background()
 	records := memstore.New()
@@ -47,7 +48,7 @@ func ExampleFlush() {
 		log.Fatal(err)
 	}
 
-	// This stands for postgres.SendTx and your COMMIT.
+	// Simulate a call to postgres.SendTx followed by a COMMIT.
 	key := dedupe.Key{Operation: "request-payout", ID: "4711"}
 	swap := func(e store.Precondition, next store.Record) (store.Record, error) {
 		return records.CompareAndSwap(ctx, key, e, next)

@@ -1,5 +1,5 @@
 // Package outcome defines the outcomes and incidents that a dedupe.Transition or a consumer.Event reports. Import it to
-// keep your own metrics:
+// record your own metrics:
 //
 //	cfg.Observe = func(_ context.Context, t dedupe.Transition) {
 //		if t.Outcome == outcome.Skipped {
@@ -7,7 +7,8 @@
 //		}
 //	}
 //
-// It also declares three error types that package dedupe exports, as io/fs does for os. Use their names in dedupe.
+// It also declares three error types that package dedupe re-exports, much as os does with types from io/fs. Refer to
+// them by their dedupe names.
 //
 // Only a part of this package's API is promised: see docs/upgrading.md.
 package outcome

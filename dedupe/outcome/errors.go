@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 )
 
-// An InProgressError says that another attempt is running. It matches dedupe.ErrInProgress.
+// An InProgressError reports that another attempt is running. It matches dedupe.ErrInProgress.
 type InProgressError struct {
 	RetryAfter time.Duration // the time left on that attempt's lease
 }
@@ -19,7 +19,7 @@ func (e *InProgressError) Error() string {
 		sentinel.ErrInProgress, e.RetryAfter)
 }
 
-// Is matches dedupe.ErrInProgress.
+// Is reports whether target is dedupe.ErrInProgress.
 func (e *InProgressError) Is(target error) bool { return target == sentinel.ErrInProgress }
 
 // A FailedError is the stored failure of an operation that had no side effect. It matches dedupe.ErrFailed.
@@ -30,13 +30,13 @@ type FailedError struct {
 // Error implements error.
 func (e *FailedError) Error() string { return fmt.Sprintf("%v: %s", sentinel.ErrFailed, e.Reason) }
 
-// Is matches dedupe.ErrFailed.
+// Is reports whether target is dedupe.ErrFailed.
 func (e *FailedError) Is(target error) bool { return target == sentinel.ErrFailed }
 
-// A PanicError stands for a handler's panic. The panic may have come before or after the payment, so the recovery
-// decides about a retry, as for any unmarked error.
+// A PanicError reports that a handler panicked. The panic may have occurred before or after the side effect, so the
+// recovery decides whether to retry, as it does for any plain error.
 type PanicError struct {
-	Value any    // the argument of panic
+	Value any    // the value passed to panic
 	Stack []byte // the goroutine's stack trace
 }
 

@@ -10,28 +10,30 @@ import (
 	"strings"
 )
 
-// A step's error reaches logs, the record and the dead letter. A response body may quote a name, an account or an API
-// key. So the error takes only values that are named like an error code, and that also look like one.
+// A step's error ends up in logs, the record and the dead letter, and a response body may contain names, account
+// numbers or API keys. The error therefore includes a value from the body only if both its field name and its format
+// suggest that it is an error code.
 
-// Lists of member names, in lower case and without underscores.
+// Space-separated lists of JSON field names, in lowercase and without underscores.
 const (
-	// errorCodeFields hold error codes. The most specific come first.
+	// errorCodeFields lists the fields that contain error codes, most specific first.
 	errorCodeFields = "declinecode refusalreasoncode errorcode errorcodes code resultcode issue reason error type"
-	// nestedErrorFields hold further errors. No other member is searched, because it may echo the request.
+	// nestedErrorFields lists the fields that contain nested errors. Other fields are not searched because they may
+	// echo the request.
 	nestedErrorFields = "error errors details"
 )
 
 var (
 	errorCodePattern  = regexp.MustCompile(`^[\w.-]{1,64}$`)
-	longNumberPattern = regexp.MustCompile(`(\d.*){7}`) // as in a card number, an IBAN, a date or a phone number
+	longNumberPattern = regexp.MustCompile(`(\d.*){7}`) // could be a card number, IBAN, date or phone number
 )
 
 const maxErrorCodes = 3
 
-// responseError describes a response by its status, and by the error codes in its JSON body.
+// responseError returns an error that contains the response's status and the error codes from its JSON body.
 func responseError(r Response) error {
 	var body any
-	_ = json.Unmarshal(r.Body, &body) // A gateway's error page has no code.
+	_ = json.Unmarshal(r.Body, &body) // A non-JSON body, such as a gateway's error page, yields no codes.
 	var codes []string
 	for _, code := range errorCodes(body) {
 		if len(codes) < maxErrorCodes && code != strconv.Itoa(r.Status) && !slices.Contains(codes, code) {
@@ -44,7 +46,7 @@ func responseError(r Response) error {
 	return fmt.Errorf("provider: status %d (%s)", r.Status, strings.Join(codes, ", "))
 }
 
-// errorCodes returns the codes of an error object, or of a list of them. Those of nested errors come first.
+// errorCodes extracts the codes from a JSON error object or an array of them. Codes from nested errors come first.
 func errorCodes(v any) (codes []string) {
 	for _, element := range asJSONArray(v) {
 		object, _ := element.(map[string]any)
@@ -73,7 +75,7 @@ func jsonFieldValues(object map[string]any, names string) (values []any) {
 	return values
 }
 
-// asJSONArray treats a single value as an array of one.
+// asJSONArray returns v if it is an array, and otherwise wraps it in a one-element array.
 func asJSONArray(v any) []any {
 	if array, ok := v.([]any); ok {
 		return array
@@ -87,7 +89,7 @@ func asErrorCode(v any) (code string, ok bool) {
 		code = strconv.FormatFloat(v, 'f', -1, 64)
 	case string:
 		code = v
-		if strings.HasPrefix(v, "https://") { // RFC 9457 names a problem's type by a URL.
+		if strings.HasPrefix(v, "https://") { // RFC 9457 identifies problem types by URL.
 			code = v[strings.LastIndexAny(v, "/#")+1:]
 		}
 	}

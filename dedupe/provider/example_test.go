@@ -74,7 +74,7 @@ func ExampleReadOnly() {
 		return post(ctx, "/transfers", http.Header{"Authorization": {token}, "Reference": {downstreamKey}})
 	}
 
-	// Both requests go to one host. Without ReadOnly, the step would stop the second one.
+	// Both requests go to the same host. Without ReadOnly, the step would block the second one.
 	transfer := func(ctx context.Context, downstreamKey string) (string, error) {
 		token, err := login(provider.ReadOnly(ctx))
 		if err != nil {
@@ -103,7 +103,7 @@ func classifyBank(r provider.Response) provider.Classification {
 	switch body.Code {
 	case "CAPTURE_NOT_ALLOWED", "REFUSED":
 		return dedupe.Permanent
-	case "KEY_REUSED": // An earlier request with this key may have paid.
+	case "KEY_REUSED": // An earlier request with this key may have gone through.
 		return provider.Inconclusive
 	}
 	return nil // The status has its usual meaning.
@@ -145,7 +145,7 @@ func ExampleClassifier() {
 	// Output: declined: true
 }
 
-// An SDK hides the response, and tells only its status.
+// The SDK in this example exposes only the status code, not the full HTTP response.
 func ExampleStatusError() {
 	bank := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusPaymentRequired)
@@ -180,7 +180,8 @@ func ExampleStatusError() {
 	// Output: failed permanently: true
 }
 
-// A 422 is usually a decline. This bank also sends it for a key that an earlier request has used, which may have paid.
+// A 422 usually means a decline, but this bank also returns it when a key is reused. In that case the earlier request
+// may have made the payment.
 func ExampleInconclusive() {
 	bank := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, `{"code":"KEY_REUSED"}`, http.StatusUnprocessableEntity)

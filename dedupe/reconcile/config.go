@@ -9,45 +9,45 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
 )
 
-// NeverScan as [Config].ScanInterval turns the scan off, for example in a test.
-// Nobody then finds a record whose message is gone.
+// NeverScan is a value for [Config].ScanInterval that disables the table scan, for example in tests. Without the scan,
+// a stuck record whose message was lost goes undetected.
 const NeverScan time.Duration = -1
 
-// Config holds the settings of a [Reconciler]. A zero value means the default. The waits between lookups follow from
+// Config configures a [Reconciler]. Zero-valued fields use their defaults. The delays between lookups are derived from
 // the client's Lease.
 type Config struct {
-	// LookupTimeout is how long one lookup, or one sending of outbox messages, may take. Raise it if your provider's
-	// search is slow. A lookup that runs out of time has no result, but counts toward MaxLookups.
+	// LookupTimeout is the time limit for a single lookup or a single attempt to send outbox messages. Increase it if
+	// your provider's search is slow. A lookup that times out yields no result but still counts toward MaxLookups.
 	//
 	// The default is 30 s.
 	LookupTimeout time.Duration
-	// MaxLookups is how often an unknown outcome is looked up before it is left to an operator, with [KindGivenUp].
-	// Raise it if your provider's search can be down for long.
+	// MaxLookups is the number of times an unknown outcome is looked up before the reconciler reports [KindGivenUp] and
+	// leaves it to an operator. Increase it if your provider's search can have long outages.
 	//
-	// The command line and the console don't know this setting, so they assume the default.
+	// The CLI and the console cannot see this setting, so they assume the default.
 	//
-	// The default is 30. That lasts about a day.
+	// The default is 30. With backoff, that many lookups take about a day.
 	MaxLookups int
 
 	// ScanInterval is how often all records are scanned. Only the scan finds an operation whose worker and message are
 	// both gone. [NeverScan] turns it off.
 	//
-	// Set it to find those operations sooner, or to pay for fewer reads. On a large table, an hour costs 24 times as
-	// much as the default.
+	// Set it to find those operations sooner or to reduce read costs. On a large table, scanning hourly costs 24 times
+	// as much as the default.
 	//
-	// The default is every hour up to 360,000 records, then as often as 100 records a second allow, and once a day
-	// above 7.2 million records.
+	// The default is hourly for up to 360,000 records, daily for more than 7.2 million, and in between as often as a
+	// rate of 100 records per second allows.
 	ScanInterval time.Duration
-	// ScanRate is the most records that the scan reads in a second. Set it, to the same value in every process, if the
-	// table has little read capacity to spare. If it is too low, you get [KindScanLate].
+	// ScanRate is the maximum number of records that the scan reads per second. Set it if the table has little spare
+	// read capacity, and use the same value in every process. If it is too low, the reconciler reports [KindScanLate].
 	//
 	// DynamoDB bills half a read unit per 4 KiB, so 100 records of 1 KiB cost 13 units.
 	//
 	// The default is a quarter of a DynamoDB table's provisioned or maximum read capacity, and otherwise no limit.
 	ScanRate int
 
-	// Observe gets every [Event]. Set it to keep your own metrics, or to tell an operator of [KindGivenUp] and
-	// [KindNeedsAttention]. It is called concurrently, and must not block.
+	// Observe is called for every [Event]. Use it to record your own metrics or to alert an operator to [KindGivenUp]
+	// and [KindNeedsAttention]. It is called concurrently and must not block.
 	//
 	// By default events only go to the client's logger.
 	Observe func(ctx context.Context, e Event)
@@ -60,14 +60,14 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// These minimums catch a number without a unit, such as a day in milliseconds, and still let a test or a demo run
-// quickly.
+// These minimums catch durations given without a unit, such as a day written as a number of milliseconds, but are small
+// enough to let tests and demos run quickly.
 const (
 	smallestScanInterval = 100 * time.Millisecond
 	smallestMaxLatency   = 100 * time.Millisecond // for the maxLatency of a recovery such as [Lookup]
 )
 
-// validate reports every wrong setting at once.
+// validate reports all invalid settings.
 func (c Config) validate() (p configcheck.Problems) {
 	p.CheckDuration("LookupTimeout", c.LookupTimeout)
 	if c.ScanInterval != NeverScan {
@@ -78,8 +78,8 @@ func (c Config) validate() (p configcheck.Problems) {
 	return p
 }
 
-// scanSegments returns how many parts the scan divides the table into. Each costs at least one call. Small ones spread
-// the reads evenly over ScanInterval. Only frequent scans get fewer.
+// scanSegments returns the number of segments that the scan divides the table into. Small segments spread the reads
+// evenly over ScanInterval, but each costs at least one call, so very frequent scans use fewer of them.
 func (c Config) scanSegments() int {
 	const most, shortestShare = 256, 2 * time.Second
 	return int(min(max(c.minScanInterval()/shortestShare, 1), most))
@@ -87,10 +87,11 @@ func (c Config) scanSegments() int {
 
 const day = 24 * time.Hour
 
-// minScanInterval returns the least time between the starts of two scans.
+// minScanInterval returns the minimum time from the start of one scan to the start of the next.
 func (c Config) minScanInterval() time.Duration { return cmp.Or(c.ScanInterval, time.Hour) }
 
-// targetScanDuration returns how long the scan of a large table should take. It leaves a sixth for outages and growth.
+// targetScanDuration returns how long the scan of a large table should take. It reserves a sixth of the interval as
+// headroom for outages and table growth.
 func (c Config) targetScanDuration() time.Duration {
 	const sixths = 6
 	limit := cmp.Or(c.ScanInterval, day)

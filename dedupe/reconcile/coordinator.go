@@ -12,36 +12,38 @@ import (
 )
 
 // Every worker process runs a reconciler, but only one needs to search the table for stuck operations. This file elects
-// that leader, with a lease in a shared record: the checkpoint. The leader runs two passes:
-//   - The list pass polls two index queries ("the lists"): the records that wait for a lookup, a redelivery or an
+// that leader using a lease in a shared record called the checkpoint. The leader runs two passes:
+//   - The list pass polls two index queries ("the lists"): the records waiting for a lookup, a redelivery or an
 //     operator, and the records with unsent outbox messages.
-//   - The scan pass slowly reads the whole table for stuck records that are on neither list, such as a dead worker's.
+//   - The scan pass slowly searches the whole table for stuck records that are on neither list, such as those left
+//     behind by a dead worker.
 //
 // The leader saves each pass's position and backlog counts in the checkpoint. The other processes read those counts for
-// their own metrics. The election only saves reads: two leaders at once are safe.
+// their own metrics. The election exists only to reduce reads; it is safe to have two leaders at once.
 //
-// Many functions take two contexts. Nothing new starts after ctx has ended. Work that has started runs on workCtx,
-// which ends later, so that a shutdown does not waste a lookup.
+// Many functions take two contexts. No new work starts once ctx is done. Work already in progress uses workCtx, which
+// is canceled later so that a shutdown does not waste an in-flight lookup.
 
-// These are multiples of the poll interval, by default a minute. They are short enough that, if the leader crashes,
-// another process counts the stuck records before the metrics turn stale (maxBacklogAge).
+// These durations are multiples of the poll interval, which defaults to one minute. They are short enough that if the
+// leader crashes, another process recounts the stuck records before the metrics go stale (maxBacklogAge).
 const (
-	startJitterIntervals     = 1.0 / 60 // at most, so that a fleet that starts at once does not race for the lease
-	leaseRenewIntervals      = 1.25     // between two saves, unless new backlog counts cause one earlier
-	checkpointRetryIntervals = 0.25     // after the checkpoint has failed
-	followerPollIntervals    = 2        // between two reads of the checkpoint by a process without the lease
-	standalonePollIntervals  = 3        // between two readings of the lists without a usable checkpoint
-	// minTermIntervals pass before a leader lets others take the lease because its scan, its lookups or its publishing
-	// of outbox messages fail. The cause may be common to all processes, and each new leader must load the records on
-	// the lists again.
+	startJitterIntervals     = 1.0 / 60 // maximum startup delay; keeps processes from racing for the lease
+	leaseRenewIntervals      = 1.25     // time between checkpoint saves, unless new counts trigger one sooner
+	checkpointRetryIntervals = 0.25     // delay before retrying a failed checkpoint load or save
+	followerPollIntervals    = 2        // time between checkpoint reads in a process that is not the leader
+	standalonePollIntervals  = 3        // time between polls of the lists while the checkpoint is unusable
+	// minTermIntervals is how long a process must have been leader before it offers up the lease because its scan,
+	// lookups or outbox sends are failing. Handing over sooner would be wasteful, since the failure may affect all
+	// processes and each new leader has to reload the listed records.
 	minTermIntervals = 5
 )
 
 const (
-	// maxCheckpointAttempts is how often the checkpoint must fail before a process works alone. A throttled table fails
-	// for all processes, and a scan by each would throttle it more.
+	// maxCheckpointAttempts is the number of consecutive checkpoint failures after which a process runs the passes
+	// without the lease. It retries first because throttling affects all processes, and would get worse if each started
+	// its own scan.
 	maxCheckpointAttempts = 3
-	// releaseTimeout bounds the last write of a stopping process.
+	// releaseTimeout is the timeout for the final checkpoint write during shutdown.
 	releaseTimeout = 2 * time.Second
 )
 
@@ -49,20 +51,21 @@ func (r *Reconciler) scaledPollInterval(n float64) time.Duration {
 	return time.Duration(n * float64(r.pollInterval()))
 }
 
-// A passCoordinator is one call of Run or RunOnce. It takes the checkpoint's lease, and then leads: it runs the list
-// pass and the scan pass, and saves their progress. Each of these three has a goroutine, and none waits for another.
+// A passCoordinator holds the state of one call to Run or RunOnce. After acquiring the checkpoint's lease, it runs the
+// list pass, runs the scan pass, and saves their progress. Each of these three tasks has its own goroutine, so they
+// don't block one another.
 type passCoordinator struct {
 	*Reconciler
 
 	checkpoint *sharedCheckpoint
-	isRunOnce  bool      // the call is RunOnce
-	deadline   time.Time // when RunOnce stops starting work, or zero
+	isRunOnce  bool      // true for RunOnce, false for Run
+	deadline   time.Time // when RunOnce stops starting new work; zero if there is no deadline
 
-	inFlight sync.WaitGroup // work on records, which may outlast the pass that started it
+	inFlight sync.WaitGroup // tracks record processing, which may outlive the pass that started it
 }
 
-// startDelayQueueWorkers processes the records that this process has scheduled in memory for a later check, with or
-// without the lease. drain waits until no work is due or running.
+// startDelayQueueWorkers starts processing each operation's in-memory delay queue, whether or not this process holds
+// the lease. The returned function blocks until no work is due or running.
 func (pc *passCoordinator) startDelayQueueWorkers(ctx, workCtx context.Context) (drain func()) {
 	draining := make(chan struct{})
 	for _, r := range pc.operationReconcilers {
@@ -74,7 +77,7 @@ func (pc *passCoordinator) startDelayQueueWorkers(ctx, workCtx context.Context) 
 	}
 }
 
-// run leads whenever it gets the lease, until ctx ends.
+// run repeatedly tries to acquire the lease and act as leader until ctx is done.
 func (pc *passCoordinator) run(ctx, workCtx context.Context) {
 	failures := 0
 	for pause := backoff.FullJitter(pc.scaledPollInterval(startJitterIntervals)); backoff.Sleep(ctx, pause); {
@@ -86,33 +89,33 @@ func (pc *passCoordinator) run(ctx, workCtx context.Context) {
 		}
 		pause = backoff.AddJitter(pc.scaledPollInterval(followerPollIntervals))
 		switch {
-		case wait > 0: // The jitter keeps the fleet from racing for a lease that ends.
+		case wait > 0: // The jitter keeps processes from racing for the lease when it expires.
 			pause = min(pause, wait+backoff.EqualJitter(pc.pollInterval()/2))
 		case err != nil && failures < maxCheckpointAttempts:
 			pause = backoff.EqualJitter(pc.scaledPollInterval(checkpointRetryIntervals))
 			continue
 		default:
 			pc.setFollowing(false)
-			_ = pc.runAsLeader(ctx, workCtx) // The passes have reported their errors, and an unreleased lease runs out.
+			_ = pc.runAsLeader(ctx, workCtx) // The passes report their own errors, and an unreleased lease expires.
 			failures = 0
 		}
 		pc.setFollowing(true)
 	}
 }
 
-// setFollowing tells each operation's reconciler whether another process leads. A follower whose lookups keep failing
-// lets the leader retry them first.
+// setFollowing tells each operation's reconciler whether another process is the leader. A follower whose lookups keep
+// failing lets the leader retry them first.
 func (pc *passCoordinator) setFollowing(following bool) {
 	for _, r := range pc.operationReconcilers {
 		r.isFollower.Store(following)
-		if !following { // Earlier failures are no reason to give up a new lease.
+		if !following { // Don't let earlier failures cause a newly acquired lease to be given up.
 			r.failedLookups.Store(0)
 			r.failedSends.Store(0)
 		}
 	}
 }
 
-// runOnce leads until both passes have ended. If another process leads, it only reads the lists.
+// runOnce acts as leader until both passes finish. If another process is the leader, it runs only the list pass.
 func (pc *passCoordinator) runOnce(ctx, workCtx context.Context) error {
 	// Without a scan and without a deadline, a call leaves no unfinished work for the next one to resume.
 	needsCheckpoint := pc.firstOperationReconciler().cfg.ScanInterval != NeverScan || !pc.deadline.IsZero()
@@ -127,8 +130,8 @@ func (pc *passCoordinator) runOnce(ctx, workCtx context.Context) error {
 	return err
 }
 
-// acquireLease copies the checkpoint's counts to this process's Backlog, and takes the lease.
-// If another process has it, wait says for how long.
+// acquireLease copies the checkpoint's counts to this process's Backlog and tries to acquire the lease. If another
+// process holds it, wait is how long to wait before trying again.
 func (pc *passCoordinator) acquireLease(ctx context.Context) (wait time.Duration, _ error) {
 	c := pc.checkpoint
 	if _, err := c.load(ctx); err != nil {
@@ -136,7 +139,8 @@ func (pc *passCoordinator) acquireLease(ctx context.Context) (wait time.Duration
 	}
 	pc.setBacklogFromList(c.state.Lists.LastCount)
 	pc.setBacklogFromScan(c.state.Scan.LastCount)
-	// Respect another process's lease. Only Run takes one early, if its holder has offered it: see shouldYieldLease.
+	// Respect another process's lease. Only Run may preempt it, and only if the holder allows that (see
+	// shouldYieldLease).
 	if left := c.otherLeaseRemaining(); left > 0 && (pc.isRunOnce || !c.state.Lease.Preemptible) {
 		return left, nil
 	}
@@ -144,15 +148,15 @@ func (pc *passCoordinator) acquireLease(ctx context.Context) (wait time.Duration
 	next.Lease = c.newLease(pc.renewInterval(0), pc.isRunOnce)
 	err := c.save(ctx, next)
 	if errors.Is(err, store.ErrConflict) {
-		// Another process was quicker, and will soon save backlog counts.
+		// Another process won the race and will soon save backlog counts.
 		return pc.scaledPollInterval(startJitterIntervals), nil
 	}
 	return 0, err
 }
 
-// renewInterval returns the longest pause between two saves. Run begins with short pauses, and so with short leases.
-// Otherwise, in a crash loop, each leader would die before its first save, and leave a long lease that blocks its
-// successors.
+// renewInterval returns the maximum time between checkpoint saves. Run starts with short intervals, and therefore short
+// leases. Otherwise, in a crash loop, each leader would die before its first save and leave behind a long lease that
+// blocks its successors.
 func (pc *passCoordinator) renewInterval(leadingFor time.Duration) time.Duration {
 	if pc.isRunOnce {
 		return pc.scaledPollInterval(leaseRenewIntervals)
@@ -161,18 +165,18 @@ func (pc *passCoordinator) renewInterval(leadingFor time.Duration) time.Duration
 		pc.scaledPollInterval(leaseRenewIntervals))
 }
 
-// A leaderTerm is the time for which a coordinator leads.
+// A leaderTerm holds the state of a coordinator during one term as leader.
 type leaderTerm struct {
 	*passCoordinator
 
 	startedAt    time.Time
 	lists        *attentionListPass
 	scan         *tableScanPass
-	countUpdated chan struct{} // the list pass has news for the other processes
+	countUpdated chan struct{} // signals that the list pass has new counts to save for the other processes
 }
 
-// runAsLeader runs the passes from the checkpoint, until they end or another process takes the lease.
-// If the checkpoint fails, it works on alone.
+// runAsLeader resumes the passes from the checkpoint and runs them until they finish or another process takes over the
+// lease. If the checkpoint cannot be read or written, the passes continue without it.
 func (pc *passCoordinator) runAsLeader(ctx, workCtx context.Context) error {
 	t := &leaderTerm{
 		passCoordinator: pc, startedAt: time.Now(), countUpdated: make(chan struct{}, 1),
@@ -198,7 +202,7 @@ func (pc *passCoordinator) runAsLeader(ctx, workCtx context.Context) error {
 	return errors.Join(err, t.releaseLease(workCtx))
 }
 
-// listAndScanForever is the work of Run.
+// listAndScanForever runs both passes repeatedly until ctx is done. It is used by Run.
 func (t *leaderTerm) listAndScanForever(ctx, workCtx context.Context) {
 	var scanning sync.WaitGroup
 	defer scanning.Wait()
@@ -206,7 +210,8 @@ func (t *leaderTerm) listAndScanForever(ctx, workCtx context.Context) {
 	t.pollLists(ctx, workCtx, 0, ctx.Done())
 }
 
-// listAndScanOnce is the work of RunOnce. Only the scan needs the lease. During a long scan, the lists are read again.
+// listAndScanOnce runs both passes for RunOnce, and keeps polling the lists until the scan finishes. Losing the lease
+// cancels only the scan.
 func (t *leaderTerm) listAndScanOnce(ctx, leading, workCtx context.Context) error {
 	var scanErr error
 	scanned := make(chan struct{})
@@ -219,10 +224,10 @@ func (t *leaderTerm) listAndScanOnce(ctx, leading, workCtx context.Context) erro
 	return errors.Join(listErr, scanErr)
 }
 
-// pollLists runs the list pass after the pause, and then again and again until stop is closed.
+// pollLists waits for pause and then runs the list pass repeatedly until stop is closed.
 func (t *leaderTerm) pollLists(ctx, workCtx context.Context, pause time.Duration, stop <-chan struct{}) {
 	for {
-		// Without the lease, every process of the fleet may be polling, so each polls less often.
+		// Poll less often without the lease, because every other process may be polling too.
 		if !t.checkpoint.holdsLease() {
 			pause = max(pause, t.scaledPollInterval(standalonePollIntervals))
 		}
@@ -241,7 +246,7 @@ func (t *leaderTerm) pollLists(ctx, workCtx context.Context, pause time.Duration
 	}
 }
 
-// renewLeaseLoop saves the checkpoint until the passes have ended, or another process has taken the lease.
+// renewLeaseLoop periodically saves the checkpoint until the passes finish or another process takes over the lease.
 func (t *leaderTerm) renewLeaseLoop(ctx context.Context, ended <-chan struct{}) (lost bool) {
 	pause := t.renewInterval(0)
 	for {
@@ -259,19 +264,19 @@ func (t *leaderTerm) renewLeaseLoop(ctx context.Context, ended <-chan struct{}) 
 		if err == nil {
 			err = t.saveCheckpoint(ctx, t.checkpoint.newLease(pause, t.shouldYieldLease()))
 		}
-		if !errors.Is(err, store.ErrConflict) { // The next load shows who has written.
+		if !errors.Is(err, store.ErrConflict) { // After a conflict, the next load reveals who holds the lease.
 			t.reportError(ctx, err)
 		}
-		// The renewal has failed. Retry soon, while the lease can still be kept.
+		// If the renewal failed, retry soon, before the lease expires.
 		if err != nil && t.checkpoint.holdsLease() {
 			pause = t.scaledPollInterval(checkpointRetryIntervals)
 		}
 	}
 }
 
-// shouldYieldLease reports whether to mark the lease as Preemptible, which lets another process's Run take it at once.
-// A failing leader does so, because the fault may be local, such as bad credentials. RunOnce always does, because it is
-// a scheduled job that soon exits, while Run keeps polling.
+// shouldYieldLease reports whether to mark the lease as Preemptible, which lets Run in another process take it over
+// immediately. A failing leader yields because the fault may be local, such as bad credentials. RunOnce always yields
+// because it is a scheduled job that will soon exit, whereas Run keeps polling.
 func (t *leaderTerm) shouldYieldLease() bool {
 	unhealthy := t.scan.failures.Load() > 0 || t.Backlog().HungLookups > 0 ||
 		slices.ContainsFunc(t.operationReconcilers, (*operationReconciler).lookupsAreFailing) ||
@@ -286,13 +291,13 @@ func (t *leaderTerm) saveCheckpoint(ctx context.Context, l leaderLease) error {
 	})
 }
 
-// releaseLease saves the progress and ends the lease. It does not wait for open lookups, which may hang.
+// releaseLease saves progress and releases the lease. It does not wait for in-flight lookups, which may hang.
 func (t *leaderTerm) releaseLease(ctx context.Context) error {
-	if t.checkpoint.state.Lease.Holder != t.checkpoint.holderID { // This process has worked alone.
+	if t.checkpoint.state.Lease.Holder != t.checkpoint.holderID { // This process ran without the lease.
 		return nil
 	}
 	timeout := releaseTimeout
-	if t.isRunOnce { // All of its progress depends on this write.
+	if t.isRunOnce { // Allow more time, because the run's progress is lost if this write fails.
 		timeout = writeTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -314,8 +319,8 @@ func (t *leaderTerm) releaseLease(ctx context.Context) error {
 	return err
 }
 
-// withDeadlineFraction returns a context that ends after a share of the time until the deadline.
-// A zero deadline means none.
+// withDeadlineFraction returns a context that times out after the given fraction (parts/of) of the time remaining until
+// deadline. If deadline is zero, no timeout is added.
 func withDeadlineFraction(
 	ctx context.Context, deadline time.Time, parts, of int,
 ) (context.Context, context.CancelFunc) {

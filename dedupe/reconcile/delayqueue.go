@@ -9,17 +9,18 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// maxQueued limits the delay queue. The reconciler's next index query or table scan finds dropped records again.
+// maxQueued is the capacity of the delay queue. Records that don't fit are dropped, and are found again by the next
+// index query or table scan.
 const maxQueued = 10_000
 
-// delayQueue holds the records that a reconciler works on or will process later, such as an unknown outcome whose
-// lookup is not due yet. It only saves reads and time; no guarantee depends on it. It uses this machine's clock, as
-// timers do.
+// delayQueue holds the records that a reconciler is processing or will process later, such as an unknown outcome whose
+// lookup is not yet due. It is only an optimization that saves reads and time; correctness does not depend on it. Like
+// timers, it uses the local clock.
 type delayQueue struct {
 	mu      sync.Mutex
 	entries map[dedupe.Key]*delayQueueEntry
 	waiting dueTimeHeap
-	wake    chan struct{} // signals that a new entry is due first
+	wake    chan struct{} // signaled when a new entry becomes the earliest one due
 }
 
 type delayQueueEntry struct {
@@ -28,18 +29,19 @@ type delayQueueEntry struct {
 	heapIndex int // the index in waiting, or indexRunning
 }
 
-// indexRunning is the heapIndex of an entry that is being worked on.
+// indexRunning is the heapIndex of an entry that is being processed.
 const indexRunning = -1
 
-// A recheckPlan says when to look at a record again. Its zero value forgets the record, until something finds it again.
+// A recheckPlan specifies when to check a record again. The zero value drops the record from the queue until it is
+// rediscovered.
 type recheckPlan struct {
 	at           time.Time
-	loadFailures int // how often in a row it could not be loaded
-	// attentionAt is the record's Attention.At (since when it needs attention) when this was planned, or zero.
-	// If that time changes, the plan is obsolete.
+	loadFailures int // number of consecutive failures to load the record
+	// attentionAt is the record's Attention.At (when it began to need attention) at the time the plan was made, or
+	// zero. If Attention.At changes, the plan is obsolete.
 	attentionAt time.Time
-	// firstSend says that the scan has just marked the record's outbox messages as unsent, and the reconciler has yet
-	// to try publishing them.
+	// firstSend is true if the scan just flagged the record's outbox messages as unsent and the reconciler has not yet
+	// tried to send them.
 	firstSend bool
 }
 
@@ -47,7 +49,8 @@ func newDelayQueue() *delayQueue {
 	return &delayQueue{entries: map[dedupe.Key]*delayQueueEntry{}, wake: make(chan struct{}, 1)}
 }
 
-// addIfAbsent adds a record. A known record keeps its time, or every redelivery would cost a read.
+// addIfAbsent queues a record for immediate processing. A record that is already queued keeps its due time, because
+// otherwise every redelivery would cost a read.
 func (q *delayQueue) addIfAbsent(key dedupe.Key, now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -56,14 +59,15 @@ func (q *delayQueue) addIfAbsent(key dedupe.Key, now time.Time) {
 	}
 }
 
-// reschedule sets a record's plan, unless the record is being worked on.
+// reschedule sets a record's plan, unless the record is being processed.
 func (q *delayQueue) reschedule(key dedupe.Key, then recheckPlan) {
 	if _, ok := q.markRunning(key); ok {
 		q.markDone(key, then)
 	}
 }
 
-// peek returns the earliest record, whether it is due, and when. The time is zero if the delay queue is empty.
+// peek returns the key of the earliest record, whether it is due, and its due time, which is zero if no record is
+// waiting.
 func (q *delayQueue) peek(now time.Time) (key dedupe.Key, due bool, at time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -74,7 +78,8 @@ func (q *delayQueue) peek(now time.Time) (key dedupe.Key, due bool, at time.Time
 	return e.key, !e.plan.at.After(now), e.plan.at
 }
 
-// isRunningOrDelayed reports whether a record is being worked on or is not due yet, so that it need not be read.
+// isRunningOrDelayed reports whether rec is being processed or is not yet due, in which case there is no need to load
+// it.
 func (q *delayQueue) isRunningOrDelayed(rec store.Record, now time.Time) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -88,7 +93,7 @@ func (q *delayQueue) isRunningOrDelayed(rec store.Record, now time.Time) bool {
 	return e.plan.at.After(now) && (e.plan.attentionAt.IsZero() || e.plan.attentionAt.Equal(rec.Attention.At))
 }
 
-// markRunning marks a record as running and returns its plan. ok is false if it is running already.
+// markRunning marks a record as running and returns its plan. ok is false if it is already running.
 func (q *delayQueue) markRunning(key dedupe.Key) (then recheckPlan, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -106,7 +111,7 @@ func (q *delayQueue) markRunning(key dedupe.Key) (then recheckPlan, ok bool) {
 	return e.plan, true
 }
 
-// markDone keeps when to check again; a zero time forgets the record.
+// markDone marks a record as no longer running and schedules its next check. If then.at is zero, it drops the record.
 func (q *delayQueue) markDone(key dedupe.Key, then recheckPlan) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -132,7 +137,7 @@ func (q *delayQueue) add(key dedupe.Key, then recheckPlan) {
 	}
 }
 
-// dueTimeHeap is a heap, the earliest first.
+// dueTimeHeap is a min-heap of entries ordered by due time.
 type dueTimeHeap []*delayQueueEntry
 
 // Len implements [heap.Interface].
