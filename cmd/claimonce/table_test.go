@@ -86,7 +86,7 @@ func TestTableWithoutTheIndexIsAcceptedWithANote(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		wantTexts(t, h.does("table check", 0), "note: it has no index", "only a Job under AtLeastOnce")
+		wantTexts(t, h.does("table check", 0), "note: the table has no index", "only a Job under AtLeastOnce")
 		wantTexts(t, h.does("doctor -o refund --queue refunds", 0), "no index", "only a Job under AtLeastOnce")
 		wantTexts(t, h.does("list --json", exitFailed), "cannot tell what needs attention")
 		h.server.ResetCalls()

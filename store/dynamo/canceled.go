@@ -48,7 +48,7 @@ type CanceledError struct {
 func (e *CanceledError) Error() string {
 	which := "the record's own write"
 	if e.Index >= 0 {
-		which = fmt.Sprintf("write %d beside the record", e.Index)
+		which = fmt.Sprintf("application write %d", e.Index)
 	}
 	return fmt.Sprintf("nothing was written: %s: %s: %s", which, e.Code, e.advice())
 }

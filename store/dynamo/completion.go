@@ -102,7 +102,7 @@ func SendTx(
 	}
 	if err := outbox.Flush(ctx, client, key); err != nil {
 		eng := engine.FromClient(client)
-		eng.Config().Logger.WarnContext(ctx, "committed messages are left to the relay",
+		eng.Config().Logger.WarnContext(ctx, "failed to send committed messages; leaving them for the outbox relay",
 			"operation", key.Operation, eng.KeyLogAttr(key), "err", err)
 	}
 	return nil

@@ -38,7 +38,7 @@ func encodeRecord(rec *store.Record) (item, error) {
 	if !rec.ExpiresAt.IsZero() {
 		at := expiryOf(rec)
 		if at <= 0 || at >= maxExpirySeconds {
-			return nil, fmt.Errorf("ExpiresAt is %v, which no item can hold", rec.ExpiresAt)
+			return nil, fmt.Errorf("ExpiresAt is %v, which is outside the supported range", rec.ExpiresAt)
 		}
 		it[attrExpiresAt] = e.number(at)
 	}
@@ -102,7 +102,7 @@ func (e *itemEncoder) value(v reflect.Value) types.AttributeValue {
 	case *[]store.OutboxMessage:
 		return e.messages(*p)
 	}
-	panic("dynamo: no format for " + v.Type().String()) // Unreachable: a test encodes every field.
+	panic("dynamo: cannot encode type " + v.Type().String()) // Unreachable: a test encodes every field.
 }
 
 func (e *itemEncoder) nested(fields []storedField, from any) types.AttributeValue {

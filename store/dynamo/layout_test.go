@@ -251,7 +251,7 @@ func TestNothingIsWrittenUnderGuessedKeys(t *testing.T) {
 				h.fail("DescribeTable", code)
 				_, listErr := h.store.List(t.Context(), store.Query{Full: true})
 				for _, err := range []error{h.claim(t, samples()["claimed"]), h.store.Check(t.Context()), listErr} {
-					if !strings.Contains(fmt.Sprint(err), "its keys are not known") ||
+					if !strings.Contains(fmt.Sprint(err), "unknown key schema") ||
 						errors.Is(err, store.ErrMisconfigured) != needsOperator {
 						t.Errorf("%v, %s: got %v, want an error about the keys", l, code, err)
 					}
@@ -395,10 +395,10 @@ func TestSetupSaysWhyItAddsNothingToATable(t *testing.T) {
 		return []types.KeySchemaElement{{AttributeName: &name, KeyType: types.KeyTypeHash}}
 	}
 	for says, change := range map[string]func(*dynamodb.CreateTableInput){
-		"its key pk is not a string": func(in *dynamodb.CreateTableInput) {
+		"the table's key pk is not a string": func(in *dynamodb.CreateTableInput) {
 			in.AttributeDefinitions[0].AttributeType = types.ScalarAttributeTypeN
 		},
-		"it has an index on expires_at": func(in *dynamodb.CreateTableInput) {
+		"the table has an index on expires_at": func(in *dynamodb.CreateTableInput) {
 			in.AttributeDefinitions = append(in.AttributeDefinitions, define("expires_at", "S"))
 			in.GlobalSecondaryIndexes = []types.GlobalSecondaryIndex{{
 				IndexName: new("by-expiry"), KeySchema: hash("expires_at"),

@@ -84,12 +84,12 @@ func (p *SetupPlan) planIndex(t *types.TableDescription) {
 		return
 	}
 	p.Changes = append(p.Changes, indexPart)
-	p.Notes = append(p.Notes, "payments need the index, and plain jobs don't")
+	p.Notes = append(p.Notes, "payments need the index, but plain jobs don't")
 }
 
 func (p *SetupPlan) planTTL() {
 	p.parts.ttl = addedTTLAttribute
 	p.Changes = append(p.Changes, ttlPart(p.parts.ttl))
 	p.Notes = append(p.Notes, "a table has only one TTL attribute; if another program needs TTL, or the table had it "+
-		"before a restore, switch it on for that attribute instead. Restart your workers afterwards")
+		"before a restore, enable TTL on that attribute instead. Restart your workers afterward")
 }

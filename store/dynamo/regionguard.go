@@ -29,7 +29,7 @@ const (
 )
 
 const warnRegionUnreadable = "its active region cannot be read, " +
-	"so writes will stop five minutes after the last good read"
+	"so writes will stop five minutes after the last successful read"
 
 // An activeRegionGuard prevents a store from writing outside the table's active region. It is part of the store's write
 // path because the HTTP middleware, dedupe.Do and operator tools write without calling [Store.Check].

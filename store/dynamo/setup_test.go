@@ -79,11 +79,11 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 		want   []string
 	}{
 		"nothing":  {func(*table) {}, nil},
-		"its key":  {func(d *table) { d.key = "co_tenant" }, []string{"its key co_tenant has the name"}},
+		"its key":  {func(d *table) { d.key = "co_tenant" }, []string{"the table's key co_tenant clashes"}},
 		"no index": {func(d *table) { d.index = "" }, []string{"has no index", "claimonce table create"}},
 		"index without sort key": {
 			func(d *table) { d.index = "attention_shard S" },
-			[]string{"the keys of its index attention are attention_shard (S, HASH), not"},
+			[]string{"the keys of index attention are attention_shard (S, HASH), not"},
 		},
 		"index of another type": {
 			func(d *table) { d.index = "attention_shard N attention_at N" }, []string{"attention_shard (N, HASH)"},
@@ -93,14 +93,14 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 		},
 		"TTL off": {func(d *table) { d.ttl = "" }, nil},
 		"TTL elsewhere": {
-			func(d *table) { d.ttl = "co_ended_at" }, []string{"its TTL is on the attribute co_ended_at"},
+			func(d *table) { d.ttl = "co_ended_at" }, []string{"TTL is enabled on the attribute co_ended_at"},
 		},
 		"all of it": {
 			func(d *table) {
 				*d = table{key: "co_key", index: "x S", projection: types.ProjectionTypeAll, ttl: "co_fence"}
 			},
 			[]string{
-				"its key co_key", "the keys of its index", "is ALL", "its TTL is on",
+				"the table's key co_key", "the keys of index", "is ALL", "TTL is enabled on",
 			},
 		},
 	} {
@@ -206,7 +206,7 @@ func TestSetupEndsWithItsContext(t *testing.T) {
 func TestBadSettingsAreRejectedTogether(t *testing.T) {
 	t.Parallel()
 	_, err := dynamo.New(nil, "", dynamo.Config{CallTimeout: -1})
-	for _, part := range []string{"client is nil", "no name", "CallTimeout is -1ns"} {
+	for _, part := range []string{"client is nil", "name is empty", "CallTimeout is -1ns"} {
 		if err == nil || !strings.Contains(err.Error(), part) {
 			t.Errorf("got %v, want it to say %q", err, part)
 		}
@@ -228,7 +228,7 @@ func TestMissingTableMidRunIsSaidAndOver(t *testing.T) {
 		}
 		for code, says := range map[string]string{
 			"ResourceNotFoundException": "there is no such table", "AccessDeniedException": "lack a permission",
-			"UnrecognizedClientException": "credentials are not accepted", "InternalServerError": "InternalServerError",
+			"UnrecognizedClientException": "credentials were rejected", "InternalServerError": "InternalServerError",
 		} {
 			remove := h.server.Inject(awstest.FailBefore("", 400, code))
 			err := attempt()

@@ -141,7 +141,7 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 			[]string{"table records", "no region: set AWS_REGION"},
 		},
 		"no profile": {map[string]string{"AWS_PROFILE": "nobody"}, "records", []string{"table records", "nobody"}},
-		"no name":    {local(url), "", []string{"no name"}},
+		"no name":    {local(url), "", []string{"name is empty"}},
 		"no server": {
 			local("http://127.0.0.1:1"), "records", []string{"table records in region eu-central-1", "refused"},
 		},

@@ -35,7 +35,7 @@ func (s *Store) List(ctx context.Context, q store.Query) (store.Page, error) {
 	case q.AwaitingRelay:
 		p.where = "awaits_relay"
 	case q.Segment < 0 || q.Segment >= max(q.TotalSegments, 1):
-		return store.Page{}, fmt.Errorf("postgres: list: segment %d of %d: count them from 0",
+		return store.Page{}, fmt.Errorf("postgres: list: invalid segment %d of %d: segments are numbered from 0",
 			q.Segment, q.TotalSegments)
 	case q.Full:
 		return s.listFullRecords(ctx, q)
@@ -95,7 +95,7 @@ func (s *Store) readPage(ctx context.Context, p pageQuery) (found store.Page, er
 	if p.afterID != "" {
 		from, err = hex.DecodeString(p.afterID)
 		if err != nil || len(from) != sha256.Size {
-			return found, errors.New("the cursor is not the NextCursor of a page")
+			return found, errors.New("invalid cursor: pass the NextCursor of the previous page")
 		}
 	}
 	limit := cmp.Or(max(p.limit, 0), pgtable.BatchSize)
@@ -117,7 +117,7 @@ func (s *Store) readPage(ctx context.Context, p pageQuery) (found store.Page, er
 		} else if p.onCorrupt != nil {
 			storeID := storeIDOf(id, stored)
 			if storeID == "" {
-				err = fmt.Errorf("the row %x: %w", id, err)
+				err = fmt.Errorf("row %x: %w", id, err)
 			}
 			p.onCorrupt(storeID, err)
 		}

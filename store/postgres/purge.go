@@ -17,7 +17,7 @@ import (
 // to the database's clock. A full purge reads every row, so prefer [Store.Sweep] for routine cleanup.
 func (s *Store) Purge(ctx context.Context, p store.PurgeRequest) (store.PurgeResult, error) {
 	if p.ExpiredBy.IsZero() {
-		return store.PurgeResult{}, errors.New("postgres: purge: ExpiredBy is not set; take Rules.ExpiryCutoff of now")
+		return store.PurgeResult{}, errors.New("postgres: purge: ExpiredBy is not set; use Rules.ExpiryCutoff(now)")
 	}
 	found, err := s.readPage(ctx, pageQuery{
 		afterID: p.Cursor, limit: p.Limit, args: []any{p.ExpiredBy},

@@ -101,7 +101,7 @@ func decodeRecord(stored []byte) (store.Record, error) {
 	d := json.NewDecoder(bytes.NewReader(stored))
 	d.UseNumber()
 	if err := d.Decode(&document); err != nil {
-		return store.Record{}, fmt.Errorf("%w: it is not JSON", store.ErrCorrupt)
+		return store.Record{}, fmt.Errorf("%w: the record column is not JSON", store.ErrCorrupt)
 	}
 	var rec store.Record
 	err := fromJSON(document, reflect.ValueOf(&rec).Elem())

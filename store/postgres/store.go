@@ -73,7 +73,8 @@ func (s *Store) Check(ctx context.Context) error {
 		_, err = s.runRecordQuery(ctx, s.pool, selectRecord, []byte{})
 	}
 	if err != nil && !errors.Is(err, store.ErrMisconfigured) {
-		err = fmt.Errorf("%w; check that the server runs and can be reached, and the URL's host, port and sslmode", err)
+		err = fmt.Errorf("%w; check that the server is up and reachable, and verify the URL's host, port and sslmode",
+			err)
 	}
 	return wrapError("check", err)
 }
@@ -114,7 +115,7 @@ func wrapError(what string, err error) error {
 // A consumer calls [Store.Check] at startup. If you use the store without a consumer, call Check yourself to catch a
 // misconfiguration before the first request. PostgreSQL has no TTL, so run [Store.RunSweeper] in at least one process.
 func Database(url string) *Store {
-	const form = "write postgres://user@host:5432/database"
+	const form = "use the form postgres://user@host:5432/database"
 	if url == "" { // pgx would default to the local server, but an empty URL usually means an unset variable.
 		return newMisconfiguredStore("the URL is empty; " + form)
 	}
