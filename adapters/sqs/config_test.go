@@ -34,18 +34,18 @@ func TestBadSettingsAreRejectedWithWhatToDo(t *testing.T) {
 		cfg     adapter.Config
 		want    []string
 	}{
-		"name for a URL": {url: "work", want: []string{`"work" names no queue`}},
+		"name for a URL": {url: "work", want: []string{`"work" is not a valid queue URL`}},
 		"no URL": {url: "", want: []string{
-			"sqs: configuration", "names no queue", "should look like https://",
+			"sqs: configuration", "not a valid queue URL", "should look like https://",
 		}},
-		"trailing slash": {url: "http://aws.invalid/000000000000/", want: []string{"names no queue"}},
+		"trailing slash": {url: "http://aws.invalid/000000000000/", want: []string{"not a valid queue URL"}},
 		"FIFO dead": {
 			cfg:  adapter.Config{DeadLetterURL: goodURL + "-dead.fifo"},
-			want: []string{"DeadLetterURL", "name a standard queue"},
+			want: []string{"DeadLetterURL", "use a standard queue"},
 		},
 		"standard dead": {
 			url: goodURL + ".fifo", cfg: adapter.Config{DeadLetterURL: goodURL + "-dead"},
-			want: []string{"DeadLetterURL", "name a FIFO queue"},
+			want: []string{"DeadLetterURL", "use a FIFO queue"},
 		},
 		"dead is itself": {
 			cfg: adapter.Config{DeadLetterURL: goodURL}, want: []string{"DeadLetterURL is the queue itself"},

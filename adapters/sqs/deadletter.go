@@ -24,7 +24,7 @@ var errNoDeadLetterQueue = fmt.Errorf("%w: the queue has no dead-letter queue, s
 // deadLetter copies a message to the dead-letter queue, adding attributes that explain the failure, and then deletes
 // the original.
 func (s *Source) deadLetter(ctx context.Context, m *queue.Message, how queue.Settlement) error {
-	const what = "dead-letter a message of"
+	const what = "dead-letter a message from"
 	d, err := s.deliveryOf(what, m)
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func (s *Source) copyToDeadLetterQueue(ctx context.Context, d *delivery, how que
 		return err
 	}
 	if f.deadLetterURL == "" {
-		return s.wrapError("dead-letter a message of", errNoDeadLetterQueue)
+		return s.wrapError("dead-letter a message from", errNoDeadLetterQueue)
 	}
 	content := deadLetterAttributeBuilder{
 		settlement: how, source: queueNameOf(s.url), sentAt: d.sentAt, original: d.original.values,
@@ -111,7 +111,7 @@ func (s *Source) checkStillHeld(ctx context.Context, m *queue.Message, d *delive
 	case d.isHidden(time.Now()):
 		return nil
 	case d.visibilityRemaining() <= 0: // SQS hides a message for at most 12 hours after it is received.
-		return s.wrapError("dead-letter a message of", errMaxVisibility)
+		return s.wrapError("dead-letter a message from", errMaxVisibility)
 	}
 	return s.Extend(ctx, m)
 }
@@ -184,7 +184,7 @@ func compactJSON(v any) (string, error) {
 	e := json.NewEncoder(&out)
 	e.SetEscapeHTML(false) // Escaping would add five bytes per character.
 	if err := e.Encode(v); err != nil {
-		return "", fmt.Errorf("write the dead letter as JSON: %w", err)
+		return "", fmt.Errorf("encode the dead letter as JSON: %w", err)
 	}
 	return strings.TrimSuffix(out.String(), "\n"), nil
 }
@@ -211,7 +211,7 @@ func (s *Source) DeadLetterURL(ctx context.Context) (string, error) {
 // The redriven message has its original attributes restored and keeps its age and m.Identity. On a FIFO queue, it goes
 // to the back of its message group. See also [Config].SourceQueueRetention.
 func (s *Source) Redrive(ctx context.Context, m *queue.Message, queueURL string) error {
-	const what = "redrive a message of"
+	const what = "redrive a message from"
 	d, err := s.deliveryOf(what, m)
 	if err != nil {
 		return err

@@ -209,13 +209,13 @@ func toQueueMessage(m *types.Message, d *delivery) *queue.Message {
 	// Unwrapping backdates v.SentAt if the envelope has an earlier timestamp.
 	d.source.cfg.Envelope.unwrap(v, d.body, *d.source.keyAttributes.Load())
 	if d.originalErr != nil {
-		v.DecodeErr = fmt.Errorf("sqs: it was a dead letter: %w", d.originalErr)
+		v.DecodeErr = fmt.Errorf("sqs: invalid dead letter: %w", d.originalErr)
 	}
 	backdateSentAt(v, d.original.SentAt, "when the message was first sent, before it became a dead letter")
 	d.onlyQueueTimestamp = d.original.SentAt.IsZero() && !arrived.IsZero() && v.SentAt.Equal(arrived)
 	if d.onlyQueueTimestamp {
 		backdateSentAt(v, arrived.Add(-d.source.cfg.SourceQueueRetention),
-			"when SQS got the message, less the source's SourceQueueRetention")
+			"when SQS received the message, minus the source's SourceQueueRetention")
 	}
 	if !d.WasMovedBySQS() {
 		v.DeadLetterReason = d.original.Reason

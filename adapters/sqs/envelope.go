@@ -125,7 +125,7 @@ func (e Envelope) missingEnvelopeError(body string, keyAttributes []string) erro
 // rawMessageError returns the error for a raw message that lacks the consumer's key attribute. Accepting such messages
 // would let a producer rely on them, which is unsafe because a raw body could then be mistaken for an envelope.
 func rawMessageError(whyRaw string, keyAttributes []string) error {
-	advice := "the worker's Key is not a KeyAttribute, so its queue takes only envelopes: " +
+	advice := "the worker's Key is not a KeyAttribute, so it accepts only envelopes: " +
 		"send raw messages to a queue without an envelope"
 	if len(keyAttributes) > 0 {
 		advice = "a raw message needs the attribute " + keyAttributes[0]
@@ -173,9 +173,9 @@ func backdateSentAt(m *queue.Message, sent time.Time, clock string) {
 // These hints explain why an SNS message seems to have no key.
 const (
 	hintSNSNotification = "the message looks like an SNS envelope: " +
-		"open the queue with sqs.Queue(url, sqs.SNS), or switch raw message delivery of the subscription on"
-	hintSNSSubscription = "the message looks like SNS asking to confirm a subscription of this queue: " +
-		"confirm it as SNS documents, then delete the message"
+		"open the queue with sqs.Queue(url, sqs.SNS), or enable raw message delivery on the subscription"
+	hintSNSSubscription = "the message looks like an SNS request to confirm a subscription for this queue: " +
+		"confirm it in SNS, then delete the message"
 )
 
 // unwrapSNS unwraps the SNS notification in body into m and returns its payload.
@@ -186,7 +186,7 @@ func unwrapSNS(m *queue.Message, body string) (string, error) {
 		n, err = parseSNSNotification(object)
 	}
 	if err != nil {
-		return "", fmt.Errorf("sqs: it looks like an SNS envelope that cannot be opened: %w", err)
+		return "", fmt.Errorf("sqs: the body looks like an SNS envelope but is malformed: %w", err)
 	}
 	m.Body = []byte(n.message)
 	m.Attributes = append(m.Attributes, n.attributes...)
@@ -240,7 +240,7 @@ func parseSNSNotification(o jsondecode.OrderedObject) (n snsNotification, err er
 		}
 		n.sentAt, err = time.Parse(time.RFC3339, stamp)
 		if err != nil || n.sentAt.IsZero() {
-			return n, errors.New("its Timestamp is not a time such as 2026-01-31T12:00:00.000Z")
+			return n, errors.New("the Timestamp field must be a time such as 2026-01-31T12:00:00.000Z")
 		}
 	}
 	if o.Has("MessageAttributes") {
@@ -256,7 +256,7 @@ func parseSNSAttributes(o jsondecode.OrderedObject) ([]queue.Attribute, error) {
 	}
 	list, err := jsondecode.ParseObject(string(raw))
 	if err != nil {
-		return nil, fmt.Errorf("its MessageAttributes: %w", err)
+		return nil, fmt.Errorf("invalid MessageAttributes: %w", err)
 	}
 	// Detect duplicates with a map. There can be tens of thousands of attributes, so linear searches would take
 	// seconds.
@@ -266,7 +266,7 @@ func parseSNSAttributes(o jsondecode.OrderedObject) ([]queue.Attribute, error) {
 		a, err := parseSNSAttribute(m, seen[m.Name])
 		if err != nil {
 			// Omit the attribute's name from the error, because it is untrusted input.
-			return nil, fmt.Errorf("an attribute in it: %w", err)
+			return nil, fmt.Errorf("invalid attribute: %w", err)
 		}
 		seen[m.Name] = true
 		out = append(out, a)
@@ -277,7 +277,7 @@ func parseSNSAttributes(o jsondecode.OrderedObject) ([]queue.Attribute, error) {
 // parseSNSAttribute decodes one SNS attribute. A String.Array value is left as JSON text.
 func parseSNSAttribute(m jsondecode.ObjectMember, twice bool) (a queue.Attribute, err error) {
 	if twice {
-		return a, errors.New("its name stands twice")
+		return a, errors.New("the name appears twice")
 	}
 	v, err := parseAttributeJSON(m.Value)
 	return toQueueAttribute(m.Name, v), err
@@ -300,7 +300,7 @@ func unwrapEventBridge(m *queue.Message, body string) error {
 		err = extractEventDetail(m, event)
 	}
 	if err != nil {
-		return fmt.Errorf("sqs: it looks like an EventBridge event that cannot be opened: %w", err)
+		return fmt.Errorf("sqs: the body looks like an EventBridge event but is malformed: %w", err)
 	}
 	return nil
 }
@@ -326,7 +326,7 @@ func extractEventDetail(m *queue.Message, event jsondecode.OrderedObject) error 
 		text, _ := event.GetString("time")
 		sent, err := time.Parse(time.RFC3339, text)
 		if err != nil || sent.IsZero() {
-			return errors.New("its time is not a time such as 2026-01-31T12:00:00Z")
+			return errors.New("the time field must be a timestamp such as 2026-01-31T12:00:00Z")
 		}
 		backdateSentAt(m, sent, "the EventBridge event's time, which its producer may set")
 	}
@@ -427,7 +427,7 @@ func parseS3Records(body []byte) ([]s3Record, error) {
 		name := r.S3.Object.Key // encoding/json turns invalid UTF-8 into U+FFFD, so distinct keys could collide.
 		if r.S3.Bucket.Name == "" || name == "" || strings.ContainsRune(name, '\ufffd') ||
 			!r.hasUniqueSequencer() && r.EventTime.IsZero() {
-			return nil, errors.New("a record of the S3 event lacks its bucket, its object, or both sequencer and time")
+			return nil, errors.New("an S3 event record is missing its bucket, its object, or both sequencer and time")
 		}
 	}
 	slices.SortFunc(event.Records, func(a, b s3Record) int { return strings.Compare(a.id(), b.id()) })

@@ -129,8 +129,8 @@ func TestNotificationThatCannotBeOpened(t *testing.T) {
 		snsNotification(`"Message":"\\ufffd \ud800"`):                         "not valid Unicode",
 		snsNotification(`"Message":"\\\ud800 \\ufffd"`):                       "not valid Unicode",
 		snsNotification(`"Message":"\ufffd \udc00"`):                          "not valid Unicode",
-		snsNotification(`"Message":"{}","Timestamp":"yesterday"`):             "not a time",
-		snsNotification(`"Message":"{}","Timestamp":"0001-01-01T00:00:00Z"`):  "not a time",
+		snsNotification(`"Message":"{}","Timestamp":"yesterday"`):             "must be a time",
+		snsNotification(`"Message":"{}","Timestamp":"0001-01-01T00:00:00Z"`):  "must be a time",
 		snsNotification(`"Message":"{}","Timestamp":5`):                       "Timestamp is not a string",
 		snsNotification(`"Message":"{}"`) + `{}`:                              "more after its end",
 		snsNotification(`"Message":"{}"`) + snsNotification(`"Message":"{}"`): "more after its end",
@@ -147,7 +147,7 @@ func TestNotificationThatCannotBeOpened(t *testing.T) {
 		attributes(`{"a":{"Type":"Number","Value":1}}`):                                     "Value is not a string",
 		attributes(`{"a":{"Type":"String","Value":"b","Value":"c"}}`):                       "2 members Value",
 		attributes(`{"a":{"Type":"Binary","Value":"AP8"}}`):                                 "not base64",
-		attributes(`{"a":{"Type":"String","Value":"b"},"a":{"Type":"String","Value":"b"}}`): "name stands twice",
+		attributes(`{"a":{"Type":"String","Value":"b"},"a":{"Type":"String","Value":"b"}}`): "name appears twice",
 	} {
 		inBubble(t, func(t *testing.T, h *harness) {
 			m := h.takeOf(h.open(adapter.Config{Envelope: adapter.SNS}), body)
@@ -210,7 +210,7 @@ func TestHintOfAnUnopenedNotification(t *testing.T) {
 		envelope adapter.Envelope
 		want     string
 	}{
-		{snsNotification(`"Message":"{}"`), 0, "open the queue with sqs.Queue(url, sqs.SNS), or switch raw"},
+		{snsNotification(`"Message":"{}"`), 0, "open the queue with sqs.Queue(url, sqs.SNS), or enable raw"},
 		{subscription, 0, "confirm a subscription"},
 	} {
 		inBubble(t, func(t *testing.T, h *harness) {

@@ -16,7 +16,7 @@ var (
 	errClosed         = errors.New("the source is closed")
 	errNoReceipt      = errors.New("the message was not received by this source")
 	errAlreadySettled = fmt.Errorf("%w: it was nacked or deleted", queue.ErrNotHeld)
-	errExpired        = fmt.Errorf("%w: its visibility timeout has ended", queue.ErrNotHeld)
+	errExpired        = fmt.Errorf("%w: its visibility timeout has expired", queue.ErrNotHeld)
 	errHandleRejected = fmt.Errorf("%w: SQS rejected its handle in an earlier call", queue.ErrNotHeld)
 )
 
@@ -85,8 +85,8 @@ func isHandleRejected(err error) bool { return invalidReceiptHandleReason(err) !
 func invalidReceiptHandleReason(err error) string {
 	const (
 		invalid     = "its receipt handle is no longer valid"
-		notInFlight = "it is not in flight: its visibility ended, or it was deleted"
-		expired     = "its receipt handle has expired: its visibility ended before it was settled"
+		notInFlight = "the message is not in flight: its visibility timeout elapsed, or it was deleted"
+		expired     = "its receipt handle has expired: the visibility timeout elapsed before the message was settled"
 	)
 	code, text := errorCode(err), strings.ToLower(err.Error())
 	switch {
@@ -121,12 +121,12 @@ func errorAdvice(err error) string {
 	if isQueueMissing(err) {
 		// SQS also reports a queue as missing if the caller lacks permission to access it:
 		// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/troubleshooting-api-errors.html
-		return "the queue does not exist, or these credentials may not see it: " +
+		return "the queue does not exist, or these credentials cannot access it: " +
 			"check its URL, the account, the region and the permissions"
 	}
 	switch errorCode(err) {
 	case "InvalidAddress":
-		return "the queue's URL is not one of this region or endpoint"
+		return "the queue's URL does not belong to this region or endpoint"
 	case "AccessDenied", "AccessDeniedException":
 		return "access is denied: allow sqs:ReceiveMessage, sqs:DeleteMessage, " +
 			"sqs:ChangeMessageVisibility and sqs:GetQueueAttributes on the queue, " +
@@ -134,7 +134,7 @@ func errorAdvice(err error) string {
 	case "InvalidClientTokenId", "UnrecognizedClientException",
 		"SignatureDoesNotMatch", "InvalidAccessKeyId", "InvalidSecurity",
 		"MissingAuthenticationToken", "MissingAuthenticationTokenException", "IncompleteSignature", "OptInRequired":
-		return "the credentials are not accepted: check AWS_PROFILE or the keys"
+		return "the credentials were rejected: check AWS_PROFILE or the access keys"
 	case "ExpiredToken", "ExpiredTokenException":
 		return "the session has expired: sign in again"
 	}
@@ -148,7 +148,7 @@ func errorAdvice(err error) string {
 	text := err.Error()
 	if strings.Contains(text, "failed to retrieve credentials") ||
 		strings.Contains(text, "get identity") || strings.Contains(text, "get credentials") {
-		return "no credentials: set AWS_PROFILE or sign in as the AWS CLI does"
+		return "no credentials: set AWS_PROFILE or sign in as you would for the AWS CLI"
 	}
 	return ""
 }
@@ -206,6 +206,6 @@ func quotaHint(err error) string {
 	if errorCode(err) != "OverLimit" {
 		return ""
 	}
-	return "too many messages of the queue are in flight; " +
-		"look for consumers that hold messages for long, or ask AWS for a higher quota"
+	return "the queue has too many messages in flight; " +
+		"look for consumers that hold messages for a long time, or ask AWS for a higher quota"
 }

@@ -101,14 +101,14 @@ func TestHandlesThatNoLongerCount(t *testing.T) {
 	const invalid = "Value AQEB for parameter ReceiptHandle is invalid. Reason: "
 	for _, c := range []struct{ code, message, want string }{
 		{"ReceiptHandleIsInvalid", "The input receipt handle is invalid.", "its receipt handle is no longer valid"},
-		{"MessageNotInflight", "", "it is not in flight"},
-		{"AWS.SimpleQueueService.MessageNotInflight", "gone", "it is not in flight"},
+		{"MessageNotInflight", "", "the message is not in flight"},
+		{"AWS.SimpleQueueService.MessageNotInflight", "gone", "the message is not in flight"},
 		{"com.amazonaws.sqs#ReceiptHandleIsInvalid", "bad", "its receipt handle is no longer valid"},
 		{"InvalidParameterValue", invalid + "The receipt handle has expired.", "its receipt handle has expired"},
 		{
 			"InvalidParameterValue",
 			invalid + "Message does not exist or is not available for visibility timeout change.",
-			"it is not in flight",
+			"the message is not in flight",
 		},
 		{"InvalidParameterValue", "The input receipt handle is bad.", "its receipt handle is no longer valid"},
 		{"InvalidParameterValue", "Total VisibilityTimeout for the message is beyond the limit [43200 seconds].", ""},

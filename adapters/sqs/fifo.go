@@ -26,10 +26,10 @@ func checkSameQueueType(queueURL, deadLetterURL string) error {
 		return nil
 	case isFIFO(queueURL):
 		return fmt.Errorf("%s is a FIFO queue, but its dead-letter queue %s is not; "+
-			"name a FIFO queue, whose name ends with %s",
+			"use a FIFO queue, whose name ends with %s",
 			queueNameOf(queueURL), queueNameOf(deadLetterURL), fifoSuffix)
 	}
-	return fmt.Errorf("%s is a standard queue, but its dead-letter queue %s is a FIFO queue; name a standard queue",
+	return fmt.Errorf("%s is a standard queue, but its dead-letter queue %s is a FIFO queue; use a standard queue",
 		queueNameOf(queueURL), queueNameOf(deadLetterURL))
 }
 

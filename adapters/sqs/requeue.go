@@ -69,7 +69,7 @@ func (s *Source) requeue(ctx context.Context, ds []*delivery) {
 		})
 		s.untrackDelivery(batch...)
 		if failed != nil {
-			s.cfg.Logger.WarnContext(ctx, "messages could not be requeued; they return after their visibility timeout",
+			s.cfg.Logger.WarnContext(ctx, "messages could not be requeued; they reappear after the visibility timeout",
 				"queue", queueNameOf(s.url), "err", failed)
 		}
 	}

@@ -52,9 +52,9 @@ func invalidAttributeNameReason(name string) string {
 	case name == "" || len(name) > maxAttributeNameLength:
 		return "must have 1 to 256 characters"
 	case strings.ContainsFunc(name, other):
-		return "may have letters, digits, _ - and . only"
+		return "may contain only letters, digits, underscores, hyphens and periods"
 	case strings.HasPrefix(name, ".") || strings.HasSuffix(name, ".") || strings.Contains(name, ".."):
-		return "must neither begin nor end with a period, nor have two in a row"
+		return "must not begin or end with a period, or contain two in a row"
 	case strings.HasPrefix(low, "aws.") || strings.HasPrefix(low, "amazon."):
 		return "has a prefix that AWS reserves"
 	}
@@ -285,7 +285,7 @@ func sendErrorAdvice(err error) string {
 		if strings.Contains(err.Error(), "must be shorter than") {
 			return adviceTooLarge
 		}
-		return "the queue rejects the message, and would again: correct the handler that makes it; " +
+		return "the queue rejects the message, so retrying will not help: fix the handler that creates it; " +
 			"stored messages must be sent by hand"
 	}
 	if isKMSKeyError(err) { // Unlike receiving, sending also requires kms:GenerateDataKey.
@@ -294,4 +294,4 @@ func sendErrorAdvice(err error) string {
 	return errorAdvice(err)
 }
 
-const adviceTooLarge = "the message is larger than the queue takes: raise its MaximumMessageSize to 1 MiB"
+const adviceTooLarge = "the message is larger than the queue allows: raise its MaximumMessageSize to 1 MiB"

@@ -77,7 +77,7 @@ func TestCheckOfAShortVisibility(t *testing.T) {
 	withAttributes(t, map[string]string{"VisibilityTimeout": "2"}, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		wantError(t, s.Check(t.Context()), true,
-			"work hides a received message for 2s only", "Config.VisibilityTimeout", "at least 3s")
+			"work hides a received message for only 2s", "Config.VisibilityTimeout", "at least 3s")
 		if _, err := s.Receive(t.Context(), 1); !errors.Is(err, queue.ErrMisconfigured) {
 			t.Errorf("got %v of a receive without a check, want the same error", err)
 		}

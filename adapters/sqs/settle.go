@@ -24,7 +24,7 @@ func (s *Source) Settle(ctx context.Context, m *queue.Message, settlement queue.
 	case queue.DeadLettered:
 		return false, s.deadLetter(ctx, m, settlement)
 	case queue.Abandoned:
-		_, err := s.deliveryOf("abandon a message of", m)
+		_, err := s.deliveryOf("abandon a message from", m)
 		return false, err
 	}
 	return false, fmt.Errorf("sqs: settle message %s: invalid disposition %d", m.ID, settlement.Disposition)
@@ -54,7 +54,7 @@ func (s *Source) ack(ctx context.Context, m *queue.Message, lingerUntil <-chan s
 }
 
 func (s *Source) nack(ctx context.Context, m *queue.Message, delay time.Duration) error {
-	const what = "nack a message of"
+	const what = "nack a message from"
 	d, err := s.deliveryOf(what, m)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func wholeSeconds(d time.Duration) int32 { return int32(d / time.Second) } //nol
 // Extend logs a single warning and returns [queue.ErrCannotExtend] without calling SQS. The handler keeps running, and
 // its claim on the idempotency key prevents other deliveries from running.
 func (s *Source) Extend(ctx context.Context, m *queue.Message) error {
-	const what = "extend the visibility in"
+	const what = "extend message visibility in"
 	d, err := s.deliveryOf(what, m)
 	if err != nil {
 		return err
@@ -130,12 +130,12 @@ func (s *Source) warnMaxVisibility(ctx context.Context, m *queue.Message, d *del
 	d.mu.Unlock()
 	if !warned {
 		s.cfg.Logger.WarnContext(ctx, "a message has reached the visibility limit of twelve hours; "+
-			"its handler goes on, and the redelivery waits for the outcome",
+			"its handler keeps running, and the redelivery waits for the outcome",
 			"queue", queueNameOf(s.url), "message_id", m.ID)
 	}
 }
 
-var errMaxVisibility = fmt.Errorf("%w: SQS hides a message for %v at most after it was received",
+var errMaxVisibility = fmt.Errorf("%w: SQS hides a message for at most %v after it is received",
 	queue.ErrNotHeld, maxVisibility)
 
 // visibilityRemaining returns how much longer SQS can hide the message.

@@ -38,7 +38,7 @@ func (a *app) addActorFlags(cmd *cobra.Command, by *triage.Actor, reasonHelp str
 }
 
 func (a *app) noAuditTableError() error {
-	return fmt.Errorf("this needs an audit table: set --audit-table or CLAIMONCE_AUDIT_TABLE. To create one: %s",
+	return fmt.Errorf("an audit table is required: set --audit-table or CLAIMONCE_AUDIT_TABLE. To create one: %s",
 		a.commandLine("table", "create", "--audit-table", "NAME"))
 }
 
@@ -124,14 +124,14 @@ func whoami() string {
 func (a *app) newListDecisionsCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "decisions", Short: "Show who decided what, when and why", Args: requireNoArgs,
-		Long: `decisions shows the operators' entries in the audit table, the oldest first. It costs one query.
-If there are none, it checks --operation and --tenant as list does.
-Entries show the hash of a key. "inspect hash:HASH --scan" finds its record.
+		Long: `decisions shows the operators' entries in the audit table, oldest first. It runs a single query.
+If it finds no entries, it checks --operation and --tenant for typos, as list does.
+Entries identify a key by its hash. To find the record, run "inspect hash:HASH --scan".
 
 An "intended" entry is stored before each action. If the action writes a record, a second entry
-shows how the write ended.
+shows the outcome of that write.
 
-An audit trail in a file has one line of JSON for each entry. Follow it with "tail -F".`,
+If the audit trail is a file, follow it with "tail -F" instead. Each entry is one line of JSON.`,
 		Example: "  claimonce decisions --audit-table claimonce-audit --since 7d",
 	}
 	scope, since := triage.Scope{}, 24*time.Hour
