@@ -22,8 +22,8 @@ func refundStatus(client *dedupe.Client) http.HandlerFunc {
 		case errors.Is(err, dedupe.ErrMalformedKey):
 			http.NotFound(w, r)
 		case err != nil:
-			slog.ErrorContext(r.Context(), "a refund's status cannot be read", "err", err)
-			http.Error(w, "please ask again later", http.StatusServiceUnavailable)
+			slog.ErrorContext(r.Context(), "failed to read refund status", "err", err)
+			http.Error(w, "please try again later", http.StatusServiceUnavailable)
 		default:
 			w.Header().Set("Content-Type", "application/json")
 			_ = json.NewEncoder(w).Encode(map[string]string{

@@ -61,7 +61,7 @@ func TestStepWithoutALookupIsRejected(t *testing.T) {
 func TestStepNeedsAnOperation(t *testing.T) {
 	t.Parallel()
 	_, err := dedupe.Step(t.Context(), nil, "pay", nil)
-	wantMisuse(t, err, "call it in a handler")
+	wantMisuse(t, err, "call Step from a handler")
 }
 
 // A deployment changes the handler between two attempts. Changing it back lets the operation go on.

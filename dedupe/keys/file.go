@@ -64,7 +64,7 @@ func (s *FileStore) LoadOrSave(ctx context.Context, operation, candidate string)
 		return "", fmt.Errorf("keys: file: %w", err)
 	}
 	if candidate == "" || strings.ContainsAny(candidate, "\r\n") {
-		return "", errors.New("keys: file: a key is one line of text")
+		return "", errors.New("keys: file: key must be a single non-empty line of text")
 	}
 	path := s.path(operation)
 	key, err := readKeyFile(path)
@@ -146,7 +146,7 @@ func readKeyFile(path string) (string, error) {
 	key, rest, ok := strings.Cut(string(data), "\n")
 	if key == "" || rest != "" || !ok {
 		return "", fmt.Errorf(
-			"%s is corrupt; restore its key, or remove it once you are sure that nothing was sent with it", path)
+			"%s is corrupt; restore the key, or remove the file once you are sure the key was never sent", path)
 	}
 	return key, nil
 }

@@ -15,7 +15,7 @@ type InProgressError struct {
 
 // Error implements error.
 func (e *InProgressError) Error() string {
-	return fmt.Sprintf("%v: another attempt is running, and its lease has %v left",
+	return fmt.Sprintf("%v: another attempt is running, and its lease expires in %v",
 		sentinel.ErrInProgress, e.RetryAfter)
 }
 

@@ -344,10 +344,10 @@ func TestAdviceAboutAnEmptyChunkedBodyDoesNotBlindTheClassifier(t *testing.T) {
 	resp := &http.Response{StatusCode: http.StatusOK, ContentLength: -1, Body: http.NoBody}
 	err := provider.Classifier(classifyBank).Error(t.Context(), resp, nil)
 	if err == nil || strings.Contains(err.Error(), "StatusError") ||
-		!strings.Contains(err.Error(), "keep the classifier") {
+		!strings.Contains(err.Error(), "keep using the classifier") {
 		t.Fatalf("got %v, want the advice to keep the classifier for the statuses with a body", err)
 	}
-	text, _, _ := strings.Cut(err.Error(), " (this proves nothing") // That is added only outside a step.
+	text, _, _ := strings.Cut(err.Error(), " (inconclusive because") // That is added only outside a step.
 	if len(text) > rules.MaxReasonBytes || !strings.Contains(text, "Content-Length") {
 		t.Errorf("got %v, want an error that names Content-Length and fits into a record", err)
 	}
