@@ -57,7 +57,7 @@ It listens only on loopback. To reach it from another machine, set --listen and 
 	return cmd
 }
 
-// attachWorkerQueue gives the client the worker's queue, if the flags name one.
+// attachWorkerQueue adds the worker's queue to client, if the flags specify one.
 func (a *app) attachWorkerQueue(ctx context.Context, client *admin.Client, w *queueflags.WorkerSettings) error {
 	if !w.HasBroker() {
 		return nil
@@ -74,7 +74,7 @@ func (a *app) attachWorkerQueue(ctx context.Context, client *admin.Client, w *qu
 
 func (a *app) printConsoleURL(url string) {
 	if a.asJSON {
-		_ = a.printJSON(map[string]string{"url": url}) // It fails only if the reader has gone.
+		_ = a.printJSON(map[string]string{"url": url}) // This fails only if stdout is no longer writable.
 		return
 	}
 	fmt.Fprintln(a.stderr, "Open this address in your browser. It works once. Press Ctrl-C to stop.")

@@ -13,22 +13,22 @@ import (
 )
 
 // This file prints the report of the compare command, which checks a provider's statement against the stored records.
-// It compares steps: the single side effects of an operation, such as one payment. A step is booked if the statement
-// shows it as paid, and unknown if its record does not say whether it took effect.
+// The unit of comparison is the step, a single side effect such as one payment. A step is "booked" if the statement
+// shows it as paid, and "unknown" if its record does not show whether it took effect.
 
 // kindUnknown marks a booked step that is still running or unknown. It is not a discrepancy, so it does not change
 // the exit code.
 const kindUnknown compare.DiscrepancyKind = "unknown"
 
-// discrepancyJSON is a discrepancy as --json prints it. Scripts depend on the JSON names.
+// discrepancyJSON is the --json form of a discrepancy. Scripts depend on the JSON field names.
 type discrepancyJSON struct {
 	Kind       compare.DiscrepancyKind `json:"kind"`
-	ID         string                  `json:"id,omitempty"` // the KEY argument of other commands
+	ID         string                  `json:"id,omitempty"` // usable as the KEY argument of other commands
 	Tenant     string                  `json:"tenant,omitempty"`
 	Key        string                  `json:"key,omitempty"`
 	Step       string                  `json:"step,omitempty"`
 	Lines      []compare.StatementLine `json:"lines,omitempty"`
-	RecordedID string                  `json:"recorded_id,omitempty"` // with --result
+	RecordedID string                  `json:"recorded_id,omitempty"` // set only with --result
 }
 
 func (c *compareCmd) newDiscrepancyJSON(d compare.Discrepancy) discrepancyJSON {
@@ -42,8 +42,9 @@ func (c *compareCmd) newDiscrepancyJSON(d compare.Discrepancy) discrepancyJSON {
 	return v
 }
 
-// printComparison keeps standard output to the discrepancies and the unknown steps if a script reads it.
-// complete is false if the comparison was inconclusive, which must not read as "No discrepancies".
+// printComparison prints the report. With --json, standard output contains only the discrepancies and unknown steps,
+// and the summary goes to standard error. If the comparison was inconclusive, complete is false, which suppresses the
+// "No discrepancies" message.
 func (c *compareCmd) printComparison(found compare.Comparison, complete bool) error {
 	if c.asJSON {
 		c.printWhatWasCompared(c.stderr, found)
@@ -108,8 +109,8 @@ func (c *compareCmd) lineLocation(line compare.StatementLine) string {
 	return strconv.Itoa(line.Number)
 }
 
-// printWhatWasCompared says what was compared and what was not,
-// so that "no discrepancies" promises no more than it should.
+// printWhatWasCompared summarizes what was and was not compared, so that the operator knows how much a result of "no
+// discrepancies" covers.
 func (c *compareCmd) printWhatWasCompared(w io.Writer, found compare.Comparison) {
 	lines := pluralize(len(c.statement.Lines), "line")
 	fmt.Fprintf(w, "Read %s and %s of %s. Booked once, as recorded: %s.\n",
@@ -173,7 +174,8 @@ func (c *compareCmd) printUnrelatedLines(w io.Writer, unrelated []compare.Statem
 		pluralize(len(unrelated), "line"), strings.Join(places, ", "))
 }
 
-// printLegend never advises a new run: a statement that lacks a line does not prove that nothing was paid.
+// printLegend explains each kind of discrepancy that was found. It never recommends rerunning an operation, because a
+// line that is missing from a statement does not prove that nothing was paid.
 func (c *compareCmd) printLegend(w io.Writer, found compare.Comparison) {
 	meanings := map[compare.DiscrepancyKind]string{
 		compare.Duplicate: "It took effect more than once. If the provider agrees, keep one booking and reverse the " +
@@ -189,8 +191,8 @@ func (c *compareCmd) printLegend(w io.Writer, found compare.Comparison) {
 		meanings[compare.Duplicate] += " But nothing agrees, so check --id first."
 		meanings[compare.NoRecord] += " But nothing agrees, so check --reference and --table first."
 	}
-	// A record that an operator has imported lists no steps. --step can name them, but not the items (iterations) of
-	// a step in a loop, so their lines seem to have no record.
+	// Imported records list no steps. --step can supply the step names, but not the iterations of a step that runs in a
+	// loop, so the statement lines for those iterations appear to have no record.
 	if found.Imported > 0 {
 		meanings[compare.NoRecord] += " An imported record needs --step, and shows no iterations."
 	}

@@ -21,43 +21,44 @@ import (
 // An export scans the whole table, which can take hours. This file makes its output survive a crash: lines go to
 // FILE.partial, the scan's progress goes to FILE.checkpoint, and only a complete file is renamed to FILE.
 
-// The endings of the two files that exist while an export is not complete.
+// Suffixes of the two temporary files that exist until an export is complete.
 const (
 	partialSuffix    = ".partial"
 	checkpointSuffix = ".checkpoint"
 )
 
-// An exportCheckpoint says how far an export has come. It is saved each second, so even a killed run can go on.
+// An exportCheckpoint records the progress of an export. It is saved about once a second, so that even a run that was
+// killed can be resumed.
 type exportCheckpoint struct {
 	exportCounts
 
-	Options   string    `json:"options"` // the flags that decide what the file contains
-	Table     string    `json:"table"`   // Any other table would accept the cursors too.
+	Options   string    `json:"options"` // the flags that determine the file's contents
+	Table     string    `json:"table"`   // checked on resume, because a different table would accept the same cursors
 	StartedAt time.Time `json:"started_at"`
-	To        time.Time `json:"to"` // kept, because --older-than would move with the clock
+	To        time.Time `json:"to"` // end of the period; saved because --older-than is relative to the current time
 
-	// differs each time, so that a run notices another's checkpoint
+	// Nonce changes on every save, so that a run can detect a checkpoint written by another run.
 	Nonce        string                   `json:"nonce"`
 	ScanPosition tablescan.ResumePosition `json:"scan"`
-	FileSize     int64                    `json:"size"` // of the lines before that position, in bytes
+	FileSize     int64                    `json:"size"` // bytes written for the records before ScanPosition
 
 	Corrupt   int           `json:"corrupt"`
 	MinWindow time.Duration `json:"window"` // the shortest retention seen, to warn that older records may be gone
 
-	// The names seen so far reveal a misspelled --operation or --tenant (the scope), or --label. A label is a tag that
-	// the application has put on a record.
+	// These fields collect the names seen so far, to detect a misspelled --operation, --tenant or --label.
 	TypoCheck    scopeTypoCheck `json:"typo_check"`
-	Labels       cappedNameSet  `json:"labels"`        // of the scope's records, in any period
-	UnseenLabels []string       `json:"unseen_labels"` // the names in --label that none of those records has
+	Labels       cappedNameSet  `json:"labels"`        // label names of all records in scope, regardless of period
+	UnseenLabels []string       `json:"unseen_labels"` // --label values not yet seen on any record in scope
 }
 
 type exportCounts struct {
 	Written    int `json:"written"`
 	Unresolved int `json:"unfinished"`
-	Archived   int `json:"archived"` // left out, because an earlier export with --remove has deleted their results
+	Archived   int `json:"archived"` // records skipped because an earlier --remove deleted their results
 }
 
-// equalsSavedJSON is false if saved has other fields than this version writes. Ignoring one could leave out records.
+// equalsSavedJSON reports whether c encodes to the same JSON value as saved. It detects a checkpoint from a version
+// with different fields, which is unsafe to resume because ignoring a field could omit records from the export.
 func (c exportCheckpoint) equalsSavedJSON(saved []byte) bool {
 	var got, want any
 	encoded, err := json.Marshal(c)
@@ -80,7 +81,7 @@ type partialExportFile struct {
 	lastCheckpoint []byte // the checkpoint that this run saved last; nil if there is none
 }
 
-// checkFileNotExists rejects an existing file, which may be the only copy of removed records.
+// checkFileNotExists returns an error if path exists, because that file may hold the only copy of removed records.
 func checkFileNotExists(path string) error {
 	_, err := os.Lstat(path)
 	switch {
@@ -94,7 +95,7 @@ func checkFileNotExists(path string) error {
 
 func createPartialFile(path string) (*partialExportFile, error) {
 	const flags = os.O_WRONLY | os.O_APPEND | os.O_CREATE | os.O_EXCL
-	file, err := os.OpenFile(path+partialSuffix, flags, 0o600) //nolint:gosec // The operator has named it.
+	file, err := os.OpenFile(path+partialSuffix, flags, 0o600) //nolint:gosec // The path comes from the operator.
 	if errors.Is(err, fs.ErrExist) {
 		return nil, usageErrorf("%s exists. If no other export is writing it, add --resume, "+
 			"or delete it to start again",
@@ -103,18 +104,19 @@ func createPartialFile(path string) (*partialExportFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	_ = os.Remove(path + checkpointSuffix) // One may be left from a partial file that somebody deleted.
+	_ = os.Remove(path + checkpointSuffix) // A stale checkpoint remains if someone deleted only the partial file.
 	return &partialExportFile{finalPath: path, file: file}, nil
 }
 
-// resumePartialFile replaces at with the saved checkpoint, and cuts off whatever was written after that.
+// resumePartialFile loads the saved checkpoint into *at and reopens the partial file, discarding anything written after
+// that checkpoint.
 func resumePartialFile(path string, at *exportCheckpoint) (*partialExportFile, error) {
 	cannot := func(cause error) error {
 		return usageErrorf("cannot resume: %w. To start again, delete %s and leave out --resume",
 			cause, path+partialSuffix)
 	}
 	options, table := at.Options, at.Table
-	saved, err := os.ReadFile(path + checkpointSuffix) //nolint:gosec // The operator has named it.
+	saved, err := os.ReadFile(path + checkpointSuffix) //nolint:gosec // The path comes from the operator.
 	if err != nil {
 		return nil, cannot(err)
 	}
@@ -139,7 +141,7 @@ func resumePartialFile(path string, at *exportCheckpoint) (*partialExportFile, e
 		return nil, cannot(errors.New("the partial file has lost lines"))
 	}
 	p := &partialExportFile{finalPath: path}
-	if err := p.saveCheckpoint(*at); err != nil { // This stops an earlier run that is still alive.
+	if err := p.saveCheckpoint(*at); err != nil { // The new nonce aborts an earlier export that is still running.
 		return nil, err
 	}
 	if err := os.Truncate(path+partialSuffix, at.FileSize); err != nil {
@@ -152,8 +154,8 @@ func resumePartialFile(path string, at *exportCheckpoint) (*partialExportFile, e
 	return p, nil
 }
 
-// appendAndCheckpoint puts lines on disk before it saves the checkpoint,
-// so a checkpoint never claims lines that a crash has lost.
+// appendAndCheckpoint appends lines to the file and syncs it before saving the checkpoint, so that a checkpoint never
+// covers lines that were lost in a crash.
 func (p *partialExportFile) appendAndCheckpoint(lines []byte, at *exportCheckpoint) error {
 	if err := p.checkSoleWriter(at.FileSize); err != nil {
 		return err
@@ -165,15 +167,15 @@ func (p *partialExportFile) appendAndCheckpoint(lines []byte, at *exportCheckpoi
 		return err
 	}
 	at.FileSize += int64(len(lines))
-	if err := p.checkSoleWriter(at.FileSize); err != nil { // The write may have taken long.
+	if err := p.checkSoleWriter(at.FileSize); err != nil { // Another run may have taken over during a slow write.
 		return err
 	}
 	return p.saveCheckpoint(*at)
 }
 
-// checkSoleWriter fails if another run has taken the file over, as when an operator uses --resume while this run is
-// still alive. Two writers would repeat or lose lines. The file's size alone is no proof, because the other run may
-// have written other pages of the same size, so it also compares the checkpoint.
+// checkSoleWriter returns an error if another run has taken over the file, for example because an operator used
+// --resume while this export was still running. Two writers would duplicate or lose lines. It compares the checkpoint
+// as well as the file size, because the other run may have written different pages of the same total size.
 func (p *partialExportFile) checkSoleWriter(size int64) error {
 	if err := p.checkNotReplaced(); err != nil {
 		return err
@@ -192,7 +194,8 @@ func (p *partialExportFile) checkSoleWriter(size int64) error {
 	return nil
 }
 
-// checkNotReplaced fails if the name no longer belongs to the open file, as after somebody has started again.
+// checkNotReplaced returns an error if the partial file's path no longer refers to the open file, for example because
+// someone deleted it and started over.
 func (p *partialExportFile) checkNotReplaced() error {
 	open, openErr := p.file.Stat()
 	named, namedErr := os.Stat(p.file.Name())
@@ -205,7 +208,8 @@ func (p *partialExportFile) checkNotReplaced() error {
 	return nil
 }
 
-// saveCheckpoint replaces the checkpoint in one step, so that a kill leaves the old or the new one.
+// saveCheckpoint replaces the checkpoint file atomically, so that killing the process leaves either the old or the new
+// checkpoint intact.
 func (p *partialExportFile) saveCheckpoint(at exportCheckpoint) error {
 	at.Nonce = rand.Text()
 	checkpoint, err := json.Marshal(at)
@@ -223,10 +227,11 @@ func (p *partialExportFile) saveCheckpoint(at exportCheckpoint) error {
 	return nil
 }
 
-// closeWithResumeHint closes the file after a failure, and adds to the error how to go on.
+// closeWithResumeHint closes the file after a failure and returns cause, adding a hint about --resume if the export can
+// be resumed.
 func (p *partialExportFile) closeWithResumeHint(cause error) error {
 	lost := p.checkNotReplaced() != nil
-	_ = p.file.Close() // All that the checkpoint counts is on disk.
+	_ = p.file.Close() // Everything that the checkpoint covers is already synced.
 	if lost {
 		return cause
 	}
@@ -236,12 +241,12 @@ func (p *partialExportFile) closeWithResumeHint(cause error) error {
 	return fmt.Errorf("stopped: %w; %s is not complete; to continue, add --resume", cause, p.file.Name())
 }
 
-// finalize gives the file its final name, and returns once that name is on disk.
+// finalize renames the file to its final path and syncs the directory to make the rename durable.
 func (p *partialExportFile) finalize() error {
 	if err := errors.Join(p.checkNotReplaced(), p.file.Close()); err != nil {
 		return err
 	}
-	if err := checkFileNotExists(p.finalPath); err != nil { // The scan may have taken hours.
+	if err := checkFileNotExists(p.finalPath); err != nil { // Check again, because the scan may have taken hours.
 		return err
 	}
 	if err := os.Rename(p.file.Name(), p.finalPath); err != nil {
@@ -251,32 +256,33 @@ func (p *partialExportFile) finalize() error {
 }
 
 func syncDir(path string) error {
-	if runtime.GOOS == "windows" { // It cannot sync a folder.
+	if runtime.GOOS == "windows" { // Windows cannot sync a directory.
 		return nil
 	}
-	folder, err := os.Open(path) //nolint:gosec // The operator has named it.
+	folder, err := os.Open(path) //nolint:gosec // The path comes from the operator.
 	if err != nil {
 		return err
 	}
 	return errors.Join(folder.Sync(), folder.Close())
 }
 
-// A batch of pages is written when it is so old or so large.
+// Buffered pages are flushed when either of these limits is reached.
 const (
 	batchInterval = time.Second
 	maxBatchBytes = 32 << 20
 )
 
-// An asyncExportWriter collects pages, and appends one batch at a time in the background. So the scan does not wait for
-// each fsync, but a slow disk still slows it down. After an error it writes nothing more.
+// An asyncExportWriter buffers pages and appends them to the file in the background, so that the scan does not wait for
+// each fsync. Only one batch is written at a time, so a slow disk still applies backpressure. Nothing more is written
+// after an error.
 type asyncExportWriter struct {
 	pages         [][]byte
 	bufferedBytes int
-	checkpoint    *exportCheckpoint // after those pages; nil if it is saved already
-	fileSize      int64             // of the file before those pages
+	checkpoint    *exportCheckpoint // checkpoint that covers the buffered pages; nil once it is flushed
+	fileSize      int64             // file size, excluding the buffered pages
 	flushedAt     time.Time
 
-	pendingWrite sync.WaitGroup // Wait for it before using the fields below.
+	pendingWrite sync.WaitGroup // must be waited on before accessing the fields below
 	file         *partialExportFile
 	err          error
 }
@@ -286,7 +292,7 @@ func (w *asyncExportWriter) add(lines []byte) {
 	w.bufferedBytes += len(lines)
 }
 
-// endPage takes the checkpoint that covers all lines so far.
+// endPage records a checkpoint that covers all lines added so far, and flushes the buffer if a limit is reached.
 func (w *asyncExportWriter) endPage(at exportCheckpoint) error {
 	w.checkpoint = at.clone()
 	if time.Since(w.flushedAt) < batchInterval && w.bufferedBytes < maxBatchBytes {
@@ -295,7 +301,8 @@ func (w *asyncExportWriter) endPage(at exportCheckpoint) error {
 	return w.flush()
 }
 
-// flush begins to write a batch. It returns the error of the batch before.
+// flush waits for the previous batch and returns its error, if any. Otherwise it starts writing the buffered pages in
+// the background.
 func (w *asyncExportWriter) flush() error {
 	w.pendingWrite.Wait()
 	if w.err != nil || w.checkpoint == nil {

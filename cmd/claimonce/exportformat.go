@@ -21,15 +21,16 @@ import (
 // This file formats records for the export command, as JSON lines or as CSV that is safe to open in a spreadsheet. A
 // record holds an operation's state, its handler's result, and its steps: one for each side effect, such as a payment.
 
-// An exportLine is one record in an export. Scripts depend on the JSON names.
+// An exportLine is one record in an export. Scripts depend on the JSON field names.
 type exportLine struct {
 	recordJSON
 
 	MayHaveEffect bool            `json:"may_have_effect,omitempty"`
-	Result        *exportedResult `json:"result,omitempty"` // hides recordJSON.Result, whose body is in base64
+	Result        *exportedResult `json:"result,omitempty"` // shadows recordJSON.Result, whose body is in base64
 }
 
-// An exportedResult has its body in at most one of JSON, Text, Base64 and Stored, and only with --result.
+// An exportedResult is a handler's result in an export. The body is included only with --result, in at most one of the
+// fields JSON, Text, Base64 and Stored.
 type exportedResult struct {
 	Status      int               `json:"status,omitempty"`
 	ContentType string            `json:"content_type,omitempty"`
@@ -37,13 +38,13 @@ type exportedResult struct {
 
 	JSON          json.RawMessage      `json:"json,omitempty"`
 	Text          string               `json:"text,omitempty"`
-	Base64        []byte               `json:"base64,omitempty"`  // neither JSON nor UTF-8
-	OmittedReason string               `json:"omitted,omitempty"` // why none of these three is set
+	Base64        []byte               `json:"base64,omitempty"`  // used if the body is not valid UTF-8
+	OmittedReason string               `json:"omitted,omitempty"` // why JSON, Text and Base64 are all empty
 	Stored        *undecodedResultBody `json:"stored,omitempty"`
 }
 
-// An undecodedResultBody is a body that the command line cannot read, as the table has it. An encrypted ("sealed") body
-// stays encrypted.
+// An undecodedResultBody is a result body that this program cannot decode, exactly as it is stored in the table. An
+// encrypted ("sealed") body stays encrypted.
 type undecodedResultBody struct {
 	Body       []byte `json:"body,omitempty"` // in base64
 	Encoding   string `json:"encoding,omitempty"`
@@ -69,8 +70,8 @@ func (e *exportCmd) buildLine(ctx context.Context, rec store.Record) exportLine 
 	return line
 }
 
-// addResultBody never fails. A body that cannot be read goes into the file as it is stored,
-// so that --remove loses nothing.
+// addResultBody adds the headers and body of rec's result to the exported result. A body that cannot be decoded is
+// exported in its stored form, so that --remove loses nothing.
 func (e *exportCmd) addResultBody(ctx context.Context, to *exportedResult, rec store.Record) {
 	stored := rec.Result
 	to.Headers = stored.Headers
@@ -101,17 +102,18 @@ func (r *exportedResult) setBody(body []byte) {
 	}
 }
 
-// maxJSONDepth is safe for jq 1.6, which stops at 256 levels and counts an object as two.
+// maxJSONDepth is a nesting depth that is safe for jq 1.6, which allows 256 levels and counts each object as two.
 const maxJSONDepth = 100
 
 var (
 	jsonStringPattern = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
-	// The alternatives are a surrogate pair, half of one, and any other escape.
+	// jsonEscapePattern matches a surrogate pair, an unpaired surrogate (captured), or any other escape sequence.
 	jsonEscapePattern = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f])|\\.`)
 )
 
-// readableByJQ is false for valid JSON at which jq stops reading the whole file: deep nesting, or half a surrogate
-// pair. JavaScript writes such a half if it cuts a text inside an emoji.
+// readableByJQ reports whether jq can parse body, which must be valid JSON. jq gives up on the rest of the file if it
+// finds deep nesting or an unpaired surrogate. JavaScript produces unpaired surrogates when it truncates a string in
+// the middle of an emoji.
 func readableByJQ(body []byte) bool {
 	for _, escape := range jsonEscapePattern.FindAllSubmatch(body, -1) {
 		if half := escape[1]; half != nil {
@@ -134,7 +136,7 @@ func readableByJQ(body []byte) bool {
 }
 
 func writeJSONLines(w io.Writer, lines []exportLine) error {
-	encoder := json.NewEncoder(terminalSafeWriter{w}) // Somebody will look at the file in a terminal.
+	encoder := json.NewEncoder(terminalSafeWriter{w}) // The file may be viewed in a terminal.
 	encoder.SetEscapeHTML(false)
 	for _, line := range lines {
 		if err := encoder.Encode(line); err != nil {
@@ -145,9 +147,9 @@ func writeJSONLines(w io.Writer, lines []exportLine) error {
 }
 
 const (
-	// Without the byte order mark, Excel reads UTF-8 in the computer's own code page.
+	// Without a byte order mark, Excel decodes the file with the system code page instead of UTF-8.
 	byteOrderMark = "\ufeff"
-	// Excel holds 32,767 characters in a cell. The rest leaves room for escapes.
+	// An Excel cell holds at most 32,767 characters. This lower limit leaves room for escaping.
 	maxCellLength = 16000
 )
 
@@ -166,7 +168,7 @@ func (e *exportCmd) writeCSV(out *bytes.Buffer, lines []exportLine, withHeader b
 		rows = append(rows, e.buildCSVRow(exportLine{}, stepJSON{}).names)
 	}
 	for _, line := range lines {
-		steps := []stepJSON{{}} // Every record gets a row, even without a step.
+		steps := []stepJSON{{}} // Every record gets a row, even if it has no steps.
 		if e.perStep && len(line.Steps) > 0 {
 			steps = line.Steps
 		}
@@ -177,7 +179,7 @@ func (e *exportCmd) writeCSV(out *bytes.Buffer, lines []exportLine, withHeader b
 	return csv.NewWriter(out).WriteAll(rows)
 }
 
-// buildCSVRow returns the row of a record, or with --per-step the row of one of its steps.
+// buildCSVRow returns the row for a record or, with --per-step, for one of its steps.
 func (e *exportCmd) buildCSVRow(line exportLine, step stepJSON) *csvRow {
 	row := &csvRow{}
 	row.add("operation", line.Operation)
@@ -251,7 +253,7 @@ func resultCell(res *exportedResult) (text, missing string) {
 		return "", ""
 	}
 	text = res.Text
-	if len(res.JSON) > 0 && json.Unmarshal(res.JSON, &text) != nil { // A JSON string loses its quotes.
+	if len(res.JSON) > 0 && json.Unmarshal(res.JSON, &text) != nil { // Unquote a JSON string.
 		text = string(res.JSON)
 	}
 	switch {
@@ -276,7 +278,8 @@ func labelsCell(labels map[string]string) string {
 	return strings.TrimSpace(cell.String())
 }
 
-// spreadsheetTime leaves out the T and the zone of RFC 3339, with which a spreadsheet takes a time for text.
+// spreadsheetTime formats t in UTC without the "T" and time zone of RFC 3339, which would make a spreadsheet treat the
+// value as text.
 func spreadsheetTime(t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -286,17 +289,18 @@ func spreadsheetTime(t time.Time) string {
 
 var (
 	plainNumberPattern = regexp.MustCompile(`^[+-]?[0-9]+([.,][0-9]+)*$`)
-	// A spreadsheet that expects semicolons begins a new cell after each, whatever our quotes say.
+	// A formula can also start after a semicolon, because a spreadsheet that uses semicolons as separators starts a new
+	// cell there regardless of our quoting.
 	formulaStartPattern = regexp.MustCompile(`(^|;)([\pZ"]*[-=+@－＝＋＠])`)
 )
 
-// escapeFormula returns one line of text that no spreadsheet runs as a formula.
-// Keys, labels and results come from outside.
+// escapeFormula converts text to a single line that a spreadsheet will not evaluate as a formula. This is necessary
+// because keys, labels and results are untrusted input.
 // See https://owasp.org/www-community/attacks/CSV_Injection.
 func escapeFormula(text string) string {
 	first, _ := utf8.DecodeRuneInString(text)
 	if (unicode.IsLetter(first) || unicode.IsDigit(first)) && !strings.Contains(text, ";") {
-		return sanitizeForTerminal(text) // The patterns below would double the time of a large export.
+		return sanitizeForTerminal(text) // Fast path: the regexps below would make a large export twice as slow.
 	}
 	if plainNumberPattern.MatchString(text) { // A negative amount must stay a number.
 		return text

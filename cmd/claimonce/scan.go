@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// readRateFlag is the --rate of the commands that read the whole table.
-// Its zero value leaves the rate to the table's size.
+// readRateFlag is the --rate flag of the commands that scan the whole table. The zero value selects a rate based on the
+// table's size.
 type readRateFlag float64
 
 func (r *readRateFlag) addFlag(cmd *cobra.Command) {
@@ -40,7 +40,7 @@ func (r *readRateFlag) Type() string { return "number" }
 // String implements pflag.Value.
 func (r *readRateFlag) String() string { return (*numberFlag)(r).String() }
 
-// purgeScanFlags belong to purge, whose speed is limited by its writes.
+// purgeScanFlags holds the scan flags of the purge command, whose rate limit applies to writes rather than reads.
 type purgeScanFlags struct {
 	startCursor string
 	rate        float64
@@ -51,10 +51,10 @@ func (s *purgeScanFlags) addFlags(cmd *cobra.Command, rate float64) {
 	numberVar(cmd.Flags(), &s.rate, "rate", rate, "handle at most this `number` per second; 0 means no limit")
 }
 
-// A processPageFunc handles the page of the table that begins at a position. next is "" after the last page.
+// A processPageFunc processes the page of the table that starts at the given cursor. next is "" after the last page.
 type processPageFunc func(at string) (next string, read int, err error)
 
-// scanTable calls page for each page of the table. If it stops part way, its error says how to continue.
+// scanTable calls page for each page of the table. If the scan stops partway through, the error explains how to resume.
 func (a *app) scanTable(ctx context.Context, from string, page processPageFunc) error {
 	at, err := a.forEachPage(ctx, from, page)
 	if err != nil && at != from {
@@ -63,9 +63,10 @@ func (a *app) scanTable(ctx context.Context, from string, page processPageFunc) 
 	return err
 }
 
-// forEachPage calls page for each page of the table, and shows the progress. After an error, at is the first page left.
+// forEachPage calls page for each page of the table and displays progress. On error, it returns the cursor of the first
+// unfinished page.
 func (a *app) forEachPage(ctx context.Context, from string, page processPageFunc) (at string, _ error) {
-	size, _ := a.store.Size(ctx) // Without a size, the bar is a spinner.
+	size, _ := a.store.Size(ctx) // If the size is unknown, a spinner is shown instead of a bar.
 	advance, finish := a.startProgress("items read", size.Records)
 	defer finish()
 	for at = from; ; {
@@ -81,7 +82,7 @@ func (a *app) forEachPage(ctx context.Context, from string, page processPageFunc
 	}
 }
 
-// throttle waits long enough to keep a loop below perSecond. 0 means no limit.
+// throttle sleeps long enough to limit a loop to perSecond iterations per second. Zero means no limit.
 func throttle(ctx context.Context, perSecond float64) error {
 	if perSecond > 0 {
 		backoff.Sleep(ctx, time.Duration(float64(time.Second)/perSecond))

@@ -13,20 +13,20 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A scopeTypoCheck looks for a record with the names that the operator typed. With a misspelled --operation or
-// --tenant, a command finds nothing, which looks as if all were well. Operations and tenants are registered nowhere, so
-// only the records can show a misspelling.
+// A scopeTypoCheck looks for a record that matches the operation and tenant that the operator typed. With a misspelled
+// --operation or --tenant, a command finds nothing, which wrongly suggests that all is well. There is no registry of
+// operations or tenants, so the records are the only way to detect a typo.
 type scopeTypoCheck struct {
-	operation string          // "" matches all
-	tenants   map[string]bool // one of them is enough; nil matches all
+	operation string          // "" matches any operation
+	tenants   map[string]bool // a record must match one of these; nil matches any tenant
 
 	// An export saves these fields with its checkpoint.
 	Found      bool          `json:"found"`
 	Operations cappedNameSet `json:"operations"`
-	Tenants    cappedNameSet `json:"tenants"` // only those of the operation
+	Tenants    cappedNameSet `json:"tenants"` // tenants seen in records of the requested operation
 }
 
-// typoCheckForScope checks a filter, in which an empty name matches everything.
+// typoCheckForScope returns a check for the filter s, in which an empty name matches everything.
 func typoCheckForScope(s triage.Scope) scopeTypoCheck {
 	c := scopeTypoCheck{operation: s.Operation, Found: s == triage.Scope{}}
 	if s.Tenant != "" {
@@ -35,8 +35,8 @@ func typoCheckForScope(s triage.Scope) scopeTypoCheck {
 	return c
 }
 
-// typoCheckForKeys checks the keys of one operation.
-// An empty tenant matches only itself, so a forgotten --tenant shows.
+// typoCheckForKeys returns a check for keys, which must belong to one operation. An empty tenant matches only records
+// without a tenant, so that a forgotten --tenant is detected.
 func typoCheckForKeys(keys ...dedupe.Key) scopeTypoCheck {
 	c := scopeTypoCheck{tenants: map[string]bool{}}
 	for _, key := range keys {
@@ -54,8 +54,8 @@ func (c *scopeTypoCheck) collectNames(key dedupe.Key) {
 	}
 }
 
-// describeTypo says which name no record had, or returns "".
-// An empty table has no problem, because every name is new there.
+// describeTypo describes the name that matched no record. It returns "" if there was a match, or if the table is empty
+// and so has no names to compare against.
 func (c *scopeTypoCheck) describeTypo() string {
 	switch {
 	case c.Found || len(c.Operations) == 0:
@@ -74,15 +74,15 @@ func (c *scopeTypoCheck) describeTypo() string {
 	return fmt.Sprintf("no %s has the tenant %s (found %s)", record, wanted, c.Tenants)
 }
 
-// How many items a search for names reads. A rejection deserves more evidence than a warning.
+// Sample sizes for the typo check, in items. Rejecting a command requires a larger sample than printing a warning.
 const (
 	firstSamplePageSize = 10 // A correct name is usually among the first records.
 	sampleSizeToWarn    = 1000
 	sampleSizeToReject  = 50_000
 )
 
-// sampleTableForScopeTypos reads up to limit items, and stops at a record with the names.
-// Without one, it returns the problem.
+// sampleTableForScopeTypos reads up to limit items, stopping as soon as a record matches c. If none matches, it returns
+// a description of the likely typo.
 func (a *app) sampleTableForScopeTypos(ctx context.Context, c scopeTypoCheck, limit int) (problem string, _ error) {
 	q := store.Query{Full: true, Limit: firstSamplePageSize}
 	for read := 0; !c.Found && read < limit; {
@@ -106,7 +106,8 @@ func (a *app) sampleTableForScopeTypos(ctx context.Context, c scopeTypoCheck, li
 	return fmt.Sprintf("in a sample of %d items, %s", limit, c.describeTypo()), nil
 }
 
-// warnOfScopeTypos is for a command that has found nothing. It only warns, because a sample can miss a rare name.
+// warnOfScopeTypos checks for a misspelled operation or tenant after a command finds nothing. It only prints a warning,
+// because the sample can miss a rarely used name.
 func (a *app) warnOfScopeTypos(ctx context.Context, c scopeTypoCheck) {
 	switch problem, err := a.sampleTableForScopeTypos(ctx, c, sampleSizeToWarn); {
 	case err != nil:
@@ -116,7 +117,7 @@ func (a *app) warnOfScopeTypos(ctx context.Context, c scopeTypoCheck) {
 	}
 }
 
-// A cappedNameSet keeps the first names in alphabetical order, because a table may have millions of tenants.
+// A cappedNameSet is a sorted set that keeps only the first few names, because a table may have millions of tenants.
 type cappedNameSet []string
 
 const maxNamesShown = 20

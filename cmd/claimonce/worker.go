@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/internal/triage"
 )
 
-// addWorkerFlags adds the flags that name the worker's operations and its queue or topic.
+// addWorkerFlags adds the flags that specify the worker's operations and its queue or topic.
 func (a *app) addWorkerFlags(cmd *cobra.Command) *queueflags.WorkerSettings {
 	w, f := &queueflags.WorkerSettings{}, cmd.Flags()
 	a.addRoutingFlags(cmd, &w.OperationRouting)
@@ -27,7 +27,7 @@ func (a *app) addWorkerFlags(cmd *cobra.Command) *queueflags.WorkerSettings {
 	return w
 }
 
-// addKafkaFlags adds the flags that name a topic and say how to reach it.
+// addKafkaFlags adds the flags for the Kafka topic and connection settings.
 func (a *app) addKafkaFlags(cmd *cobra.Command, k *queueflags.KafkaFlags, topicHelp string) {
 	f := cmd.Flags()
 	k.Password = a.getenv("CLAIMONCE_KAFKA_PASSWORD")
@@ -43,7 +43,7 @@ func (a *app) addKafkaFlags(cmd *cobra.Command, k *queueflags.KafkaFlags, topicH
 		"SASL `name`: PLAIN (the default), SCRAM-SHA-256, SCRAM-SHA-512 or AWS_MSK_IAM")
 }
 
-// loadKafkaCredentials prepares the login that the validated flags ask for.
+// loadKafkaCredentials loads the credentials that k requires. The flags in k must already be validated.
 func (a *app) loadKafkaCredentials(ctx context.Context, k *queueflags.KafkaFlags) error {
 	if err := k.LoadCredentials(); err != nil {
 		return usageErrorf("%w", err)
@@ -61,7 +61,7 @@ func addRenamedTopicFlag(cmd *cobra.Command, k *queueflags.KafkaFlags) {
 		"`old=new` sends a Kafka topic's dead letters to a successor or private topic in --topic")
 }
 
-// connectToWorkerBroker checks the worker's flags, and adds an SQS client or Kafka's credentials.
+// connectToWorkerBroker validates w and adds either an SQS client or Kafka credentials to it.
 func (a *app) connectToWorkerBroker(ctx context.Context, w *queueflags.WorkerSettings) error {
 	if err := w.Validate(); err != nil {
 		return usageErrorf("%w", err)
@@ -76,9 +76,9 @@ func (a *app) connectToWorkerBroker(ctx context.Context, w *queueflags.WorkerSet
 	return err
 }
 
-// addRoutingFlags adds the flags that say how the worker maps a message's type to an operation. This program cannot
-// read the worker's config, and needs the operation's name to find a message's record. They take no lists, because a
-// name may have a comma.
+// addRoutingFlags adds the flags that describe how the worker maps message types to operations. This program needs the
+// operation name to find a message's record, but cannot read the worker's config. The flags don't accept
+// comma-separated lists, because a name may contain a comma.
 func (a *app) addRoutingFlags(cmd *cobra.Command, r *triage.OperationRouting) {
 	if name := a.getenv("CLAIMONCE_OPERATION"); name != "" {
 		r.Operations = []string{name}
@@ -117,7 +117,7 @@ func (o *operationsFlag) Type() string { return "name" }
 // String implements pflag.Value.
 func (o *operationsFlag) String() string { return strings.Join(*o.names, ", ") }
 
-// operationByTypeFlag is a flag that maps types to their operations.
+// operationByTypeFlag is a flag that maps message types to operations.
 type operationByTypeFlag map[string]string
 
 // Set implements pflag.Value.

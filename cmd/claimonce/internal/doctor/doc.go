@@ -1,3 +1,3 @@
-// Package doctor compares a worker's settings with its queue, its dead letters, its store and this machine's clock.
-// It reports each problem with its fix.
+// Package doctor checks a worker's settings against its queue, dead-letter queue and store, and against the local
+// clock. It reports each problem along with a suggested fix.
 package doctor
