@@ -186,8 +186,8 @@ func TestARetryOfOneKeyCannotBeRepeatedUnseen(t *testing.T) {
 		b.does("allow-retry cheque --yes"+retry, 0)
 		b.does("terminate cheque --verified --reason cheque --yes", 0)
 		for _, id := range []string{"lost", "cheque"} {
-			wantTexts(t, b.does("allow-retry --yes "+id+retry, exitRejected), "has decided it before")
-			wantTexts(t, b.does("allow-retry --apply "+id+retry, exitRejected), "has decided it before")
+			wantTexts(t, b.does("allow-retry --yes "+id+retry, exitRejected), "already made a decision")
+			wantTexts(t, b.does("allow-retry --apply "+id+retry, exitRejected), "already made a decision")
 		}
 		b.redriveAll(exitRejected)
 		b.wantPaid(1200)

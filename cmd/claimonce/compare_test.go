@@ -81,7 +81,7 @@ func TestCompareReadsABanksOverlappingExports(t *testing.T) {
 		tuesday := h.file("tuesday.csv", header+row("77", "cleared"))
 		line := "compare -o refund --reference End~to~end --id buchung " + monday + " " + tuesday
 		line += twoDays + " --paid Status=paid --paid status=cleared"
-		wantTexts(t, h.does(line+" --declined status=refused", exitOK), "1 line with the id of an earlier line")
+		wantTexts(t, h.does(line+" --declined status=refused", exitOK), "1 line with the same id as an earlier line")
 		line += " --paid status=refused"
 		if out, want := h.does(line, exitDiscrepancies), "76 (line 3 of "+monday; !strings.Contains(out, want) {
 			t.Errorf("got %s, want %q", out, want)
@@ -98,15 +98,15 @@ func TestCompareRejectsBadInputBeforeItScans(t *testing.T) {
 			flags, want string
 			code        int
 		}{
-			{"", "name the statement's file", exitUsage},
+			{"", "specify a statement file", exitUsage},
 			{"- --operation=", "--operation", exitUsage},
 			{"- --id booking", "Name the columns", exitUsage},
-			{"- --id= --reference=", "name a column", exitUsage},
-			{"- --from 2000-01-02 --to 2000-01-02", "the next day", exitUsage},
+			{"- --id= --reference=", "specify a column", exitUsage},
+			{"- --from 2000-01-02 --to 2000-01-02", "the following day", exitUsage},
 			{"- --from 2000-01-02T10:00:00", "is not a time", exitUsage},
 			{"- --paid id", "a column and a value", exitUsage},
 			{"-" + keys, "--step refund", exitUsage},
-			{"- --step refund --from 2000-01-02" + keys, "no use with --keys", exitUsage},
+			{"- --step refund --from 2000-01-02" + keys, "cannot be used with --keys", exitUsage},
 			{"- --step refund --keys " + h.file("keys.txt", "order-1\n"), "would count as paid", exitUsage},
 			{"- --step refund --declined ID=1" + keys, "in both", exitUsage},
 			{"- --step refund --paid id=1 --keys " + h.file("bad.txt", "a\nb c\n"), "line 2", exitFailed},
@@ -148,7 +148,7 @@ func TestComparePrintsOnlyWhollyPaidKeysWithoutAStore(t *testing.T) {
 		for _, want := range []string{
 			"acme    refund     b    5fd69c9b3ce31c1c  hold, pay/1  pay/2", "ahold (line 2)",
 			"1 paid, 1 partially paid",
-			"before you import the printed keys",
+			"before importing the printed keys",
 		} {
 			if !strings.Contains(errs, want) {
 				t.Errorf("got %s, want %q", errs, want)

@@ -20,9 +20,10 @@ func (a *app) newConsoleCmd() *cobra.Command {
 		Long: `console serves the web console until you interrupt it. Open the address that it prints. The address
 signs in one browser and then stops working.
 
-The console is read-only unless you add --decide. With --audit-table it shows work, histories and
-decisions. To see a queue and its dead letters, add the flags that you would give to redrive.
-One --operation limits the console to that operation. With several, it shows the records of all.
+The console is read-only unless you add --decide. With --audit-table, it also shows worker activity,
+operation histories and decisions. To see a queue and its dead letters, add the same flags that you
+would pass to redrive. A single --operation limits the console to that operation. If you pass several,
+it shows the records of all operations.
 
 It listens only on loopback. To reach it from another machine, set --listen and use ssh -L.`,
 		Example: `  claimonce console
@@ -77,6 +78,6 @@ func (a *app) printConsoleURL(url string) {
 		_ = a.printJSON(map[string]string{"url": url}) // This fails only if stdout is no longer writable.
 		return
 	}
-	fmt.Fprintln(a.stderr, "Open this address in your browser. It works once. Press Ctrl-C to stop.")
+	fmt.Fprintln(a.stderr, "Open this address in your browser. It works only once. Press Ctrl-C to stop.")
 	fmt.Fprintln(a.stdout, url)
 }

@@ -97,7 +97,7 @@ func (c *compareCmd) formatBookings(v discrepancyJSON) string {
 	case v.RecordedID != "":
 		return text + "; the record has " + v.RecordedID
 	case v.Kind == compare.Duplicate && len(v.Lines) == 1: // The recorded payment may be in another statement.
-		return text + "; the record has another id"
+		return text + "; the record has a different id"
 	}
 	return text
 }
@@ -116,7 +116,7 @@ func (c *compareCmd) printWhatWasCompared(w io.Writer, found compare.Comparison)
 	fmt.Fprintf(w, "Read %s and %s of %s. Booked once, as recorded: %s.\n",
 		lines, pluralize(found.InScope, "record"), c.statement.Operation, pluralize(found.Matched, "step"))
 	if found.RepeatedLines > 0 {
-		fmt.Fprintf(w, "Not counted again: %s with the id of an earlier line.\n"+
+		fmt.Fprintf(w, "Not counted again: %s with the same id as an earlier line.\n"+
 			"If your exports don't overlap, check that --id is unique to each booking.\n",
 			pluralize(found.RepeatedLines, "line"))
 	}
@@ -137,11 +137,12 @@ func (c *compareCmd) printWhatWasCompared(w io.Writer, found compare.Comparison)
 	}
 	c.printUnrelatedLines(w, found.UnrelatedLines)
 	if found.Unchecked > 0 {
-		fmt.Fprintf(w, "Not checked: %s without a line, which may be too recent for this statement.\n",
+		fmt.Fprintf(w, "Not checked: %s with no matching line, possibly too recent for this statement.\n",
 			pluralize(found.Unchecked, "step"))
 	}
 	if found.From.IsZero() {
-		fmt.Fprintln(w, "Did not look for missing effects. That needs --from and --to, more than --max-latency apart.")
+		fmt.Fprintln(w,
+			"Did not look for missing effects. To do so, set --from and --to more than --max-latency apart.")
 		return
 	}
 	fmt.Fprintf(w, "Looked for missing effects of %s from %s to %s.\n",
@@ -157,7 +158,7 @@ func (c *compareCmd) printUnrelatedLines(w io.Writer, unrelated []compare.Statem
 		}
 	}
 	if ignored > 0 {
-		fmt.Fprintf(w, "Not compared: %s that --ignore leaves out.\n", pluralize(ignored, "line"))
+		fmt.Fprintf(w, "Not compared: %s excluded by --ignore.\n", pluralize(ignored, "line"))
 	}
 	if len(unrelated) == 0 {
 		return
@@ -170,7 +171,7 @@ func (c *compareCmd) printUnrelatedLines(w io.Writer, unrelated []compare.Statem
 	if len(unrelated) > maxShown {
 		places = append(places, "…")
 	}
-	fmt.Fprintf(w, "Not compared: %s without a downstream key, such as a fee or a payment by hand: line %s.\n",
+	fmt.Fprintf(w, "Not compared: %s without a downstream key, such as a fee or a manual payment: line %s.\n",
 		pluralize(len(unrelated), "line"), strings.Join(places, ", "))
 }
 
@@ -178,23 +179,27 @@ func (c *compareCmd) printUnrelatedLines(w io.Writer, unrelated []compare.Statem
 // line that is missing from a statement does not prove that nothing was paid.
 func (c *compareCmd) printLegend(w io.Writer, found compare.Comparison) {
 	meanings := map[compare.DiscrepancyKind]string{
-		compare.Duplicate: "It took effect more than once. If the provider agrees, keep one booking and reverse the " +
-			"others. Keep the one with the record's id, or the first if the record has no id.",
-		compare.Unexpected: "It took effect, although its record says otherwise. Don't let it run again.",
-		compare.Returned: "A line shows it as declined or returned. That may be the reversal of an extra booking, " +
-			"so pay again only if the provider confirms that no booking of this step stands.",
-		compare.Missing:    "Its record says that it took effect. Ask the provider before you pay it again.",
-		compare.NoRecord:   "Its record was lost or has expired, or it is a second payment or another system's.",
-		compare.Unreadable: "Its record is corrupt or from a newer version, and was not compared.",
+		compare.Duplicate: "The step took effect more than once. If the provider confirms this, " +
+			"keep one booking and reverse the others. Keep the one with the record's id, " +
+			"or the first if the record has no id.",
+		compare.Unexpected: "The step took effect, although its record says otherwise. Don't let it run again.",
+		compare.Returned: "The statement shows the payment as declined or returned. " +
+			"That may be the reversal of an extra booking, " +
+			"so pay again only if the provider confirms that no booking of this step is still in effect.",
+		compare.Missing: "The step is recorded as having taken effect, but is not in the statement. " +
+			"Ask the provider before you pay it again.",
+		compare.NoRecord: "The record was lost or has expired, " +
+			"or the line is a duplicate payment or comes from another system.",
+		compare.Unreadable: "The record is corrupt or from a newer version, and was not compared.",
 	}
 	if found.Matched == 0 {
-		meanings[compare.Duplicate] += " But nothing agrees, so check --id first."
-		meanings[compare.NoRecord] += " But nothing agrees, so check --reference and --table first."
+		meanings[compare.Duplicate] += " However, no steps matched at all, so check --id first."
+		meanings[compare.NoRecord] += " However, no steps matched at all, so check --reference and --table first."
 	}
 	// Imported records list no steps. --step can supply the step names, but not the iterations of a step that runs in a
 	// loop, so the statement lines for those iterations appear to have no record.
 	if found.Imported > 0 {
-		meanings[compare.NoRecord] += " An imported record needs --step, and shows no iterations."
+		meanings[compare.NoRecord] += " Imported records need --step, and their loop iterations cannot be matched."
 	}
 	fmt.Fprintln(w)
 	for _, d := range found.Discrepancies {

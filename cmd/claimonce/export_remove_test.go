@@ -130,12 +130,13 @@ func TestExportStripsWhatNeverExpires(t *testing.T) {
 	for _, size := range []int{10, 5000} {
 		onCall(t, func(t *testing.T, h *harness) {
 			h.completeVoided("k", size)
-			if _, printed := h.export("--result --remove", "a.jsonl"); strings.Contains(printed, "without expiry") {
+			if _, printed := h.export("--result --remove", "a.jsonl"); strings.Contains(printed, "never expire") {
 				t.Errorf("got %q, want nothing taken out within a window of its end", printed)
 			}
 			time.Sleep(30 * day)
 			text, printed := h.export("--result --remove", "b.jsonl")
-			if !strings.Contains(printed, "of 1 record without expiry") || !strings.Contains(text, "reserve_1") {
+			if !strings.Contains(printed, "from 1 record that will never expire") ||
+				!strings.Contains(text, "reserve_1") {
 				t.Errorf("got %q and %s, want the record copied and stripped", printed, text)
 			}
 			text, _ = h.export("--result --remove", "c.jsonl")
@@ -161,11 +162,11 @@ func TestAStrippedRecordWithoutAResultIsNotExportedAgain(t *testing.T) {
 			h.void("k")
 			h.does(verb+" k -o refund -t acme --reason looked --yes", 0)
 			time.Sleep(30 * day)
-			if _, printed := h.export("--result --remove", "a.jsonl"); !strings.Contains(printed, "without expiry") {
+			if _, printed := h.export("--result --remove", "a.jsonl"); !strings.Contains(printed, "never expire") {
 				t.Fatalf("%s: got %q, want the record stripped", verb, printed)
 			}
 			text, printed := h.export("--result", "b.jsonl")
-			if text != "" || !strings.Contains(printed, "Left out 1 record that an earlier export") {
+			if text != "" || !strings.Contains(printed, "Left out 1 record already archived") {
 				t.Errorf("%s: got %q and %q, want the record counted, but not written", verb, text, printed)
 			}
 		})

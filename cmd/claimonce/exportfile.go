@@ -124,13 +124,14 @@ func resumePartialFile(path string, at *exportCheckpoint) (*partialExportFile, e
 		return nil, cannot(err)
 	}
 	if !at.equalsSavedJSON(saved) {
-		return nil, cannot(errors.New("another version of claimonce has written it"))
+		return nil, cannot(errors.New("the checkpoint was written by another version of claimonce"))
 	}
 	if at.Options != options {
-		return nil, cannot(errors.New("the interrupted run had other flags"))
+		return nil, cannot(errors.New("the interrupted run used different flags"))
 	}
 	if at.Table != table {
-		return nil, cannot(fmt.Errorf("the interrupted run read %s, but this one reads %s; connect as before",
+		return nil, cannot(fmt.Errorf("the interrupted run read %s, but this one reads %s; "+
+			"use the same connection settings as before",
 			at.Table, table))
 	}
 	info, err := os.Stat(path + partialSuffix)
@@ -138,7 +139,7 @@ func resumePartialFile(path string, at *exportCheckpoint) (*partialExportFile, e
 		return nil, cannot(err)
 	}
 	if info.Size() < at.FileSize {
-		return nil, cannot(errors.New("the partial file has lost lines"))
+		return nil, cannot(errors.New("the partial file is missing lines"))
 	}
 	p := &partialExportFile{finalPath: path}
 	if err := p.saveCheckpoint(*at); err != nil { // The new nonce aborts an earlier export that is still running.
@@ -189,7 +190,7 @@ func (p *partialExportFile) checkSoleWriter(size int64) error {
 		return err
 	}
 	if info.Size() != size || !bytes.Equal(saved, p.lastCheckpoint) {
-		return errors.New("another export is writing the same file, so let that one end")
+		return errors.New("another export is writing the same file; wait for it to finish")
 	}
 	return nil
 }
@@ -203,7 +204,7 @@ func (p *partialExportFile) checkNotReplaced() error {
 		return err
 	}
 	if !os.SameFile(open, named) {
-		return fmt.Errorf("another export has replaced %s, so let that one end", p.file.Name())
+		return fmt.Errorf("another export has replaced %s; wait for that export to finish", p.file.Name())
 	}
 	return nil
 }

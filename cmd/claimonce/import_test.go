@@ -146,7 +146,7 @@ func TestImportRejectsAListThatWouldProtectNothing(t *testing.T) {
 			{"-o refund", "a\n", "--reason", exitUsage},
 			{"-o refund --reason x --window 7d", "a\n", "29d", exitUsage},
 			{"-o refund --reason x", "\n", "has no keys", exitUsage},
-			{"-o refund --reason x", "", "nothing was paid, you need no import", exitUsage},
+			{"-o refund --reason x", "", "nothing was paid, there is nothing to import", exitUsage},
 			{"-o refund --reason x", "tenant,key,steps\nacme,a,pay\n", "compare --keys", exitUsage},
 			{"-o refund --reason x", "a\nacme,b\n", "line 2", exitFailed},
 			{"-o refund --reason x -t acme", "tenant,key\nacme,a\nother,b\n", "line 3", exitFailed},
@@ -269,7 +269,7 @@ func TestImportWritesOnlyInTheActiveRegion(t *testing.T) {
 		h.arn = "arn:aws:sts::123456789012:assumed-role/operator/ann" // A local server has no fence.
 		h.input = "order-1\n"
 		const line = "import -o refund -t acme --reason failover --yes -"
-		if out := h.does(line, exitFailed); !strings.Contains(out, "start no worker yet") {
+		if out := h.does(line, exitFailed); !strings.Contains(out, "do not start any workers yet") {
 			t.Errorf("got %q, want the import stopped", out)
 		}
 		h.does("table activate --yes --reason down", exitOK)

@@ -69,7 +69,7 @@ func TestAllowRetrySaysWhenItRuns(t *testing.T) {
 		h.leave("order-1", true, errReset)
 		time.Sleep(20 * time.Minute)
 		h.wantSays("allow-retry order-1 -o refund -t acme --reason x --yes",
-			"if still queued, comes back when its backoff ends, usually within an hour")
+			"if still queued, is redelivered after its backoff, usually within an hour")
 		h.wantSays("inspect order-1 -o refund -t acme",
 			"returns by itself when its backoff ends, usually within an hour", "on Kafka with --brokers")
 	})

@@ -269,7 +269,7 @@ func TestRedriveOnKafkaSaysWhenItsMemoryIsFull(t *testing.T) {
 		h.produceDeadLetters(client, 3000, 32<<10)
 		out := h.does("redrive -o refund --topic refunds --dead-letters refunds.dead order-2999 --brokers "+brokers,
 			exitRejected)
-		if !strings.Contains(out, "more dead letters were not read") {
+		if !strings.Contains(out, "some dead letters were not read") {
 			t.Errorf("got %s, want to be told of the other dead letters", out)
 		}
 	})

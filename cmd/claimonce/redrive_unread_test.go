@@ -113,6 +113,6 @@ func TestASilentBrokerIsNoEmptyTopic(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		})}
-		wantTexts(t, h.does("dead-letters "+onKafka+"localhost:1", exitFailed), "cannot be counted")
+		wantTexts(t, h.does("dead-letters "+onKafka+"localhost:1", exitFailed), "could not be counted")
 	})
 }

@@ -61,7 +61,7 @@ func TestAMovedDeadLetterIsCheckedOnlyAgainstItsOwnOperationsRecord(t *testing.T
 		s.ask("order.refund", "order-17")
 		s.overReceive()
 		const redrive = "redrive --queue refunds "
-		s.wantSays(redrive+"-o refund", "no dead letters", "another or unknown: 2")
+		s.wantSays(redrive+"-o refund", "no dead letters", "different or unknown: 2")
 		s.wantSays(redrive+"-o refund --type order.refund=refund", "it is completed", "1 to redrive, 0 to skip")
 		s.wantSays(redrive+"-o mail", "its record was not found", "1 to redrive, 0 to skip")
 		s.wantSays(redrive+"-o refund -o mail --type order.refund=refund --yes", "OPERATION", "refunds: 2")

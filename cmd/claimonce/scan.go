@@ -21,8 +21,8 @@ import (
 type readRateFlag float64
 
 func (r *readRateFlag) addFlag(cmd *cobra.Command) {
-	cmd.Flags().Var(r, "rate", "scan at most this `number` of records per second; 0 means no limit "+
-		"(default: 5000, or more on on-demand DynamoDB)")
+	cmd.Flags().Var(r, "rate", "scan at most this `number` of records per second; 0 means no limit (default: 5000, "+
+		"or more for on-demand DynamoDB)")
 }
 
 // Set implements pflag.Value.
@@ -48,7 +48,8 @@ type purgeScanFlags struct {
 
 func (s *purgeScanFlags) addFlags(cmd *cobra.Command, rate float64) {
 	cmd.Flags().StringVar(&s.startCursor, "from", "", "continue from the `position` that an interrupted run printed")
-	numberVar(cmd.Flags(), &s.rate, "rate", rate, "handle at most this `number` per second; 0 means no limit")
+	numberVar(cmd.Flags(), &s.rate, "rate", rate,
+		"process at most this `number` of records per second; 0 means no limit")
 }
 
 // A processPageFunc processes the page of the table that starts at the given cursor. next is "" after the last page.
@@ -94,12 +95,13 @@ func (a *app) newPurgeCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "purge", Short: "Delete expired records from a table without TTL", Args: requireNoArgs,
 		Long: `purge scans the table and deletes expired records and their results. You do not need it if the table
-has TTL; "table check" tells you. It never deletes a live record, even if the key is claimed again at
-that moment. A record that needs attention, is partially completed or is unknown does not expire until it ends or
-an operator decides. If you interrupt purge, it says how to continue.
+has TTL enabled; run "table check" to find out. purge never deletes a live record, even if the key is
+claimed again at the same moment. A record that needs attention, is partially completed or has an
+unknown outcome does not expire until the operation finishes or an operator makes a decision. If you
+interrupt purge, it prints how to resume.
 
-Without --apply or --yes it only counts. It costs half a read unit for each 4 KiB of the table, and
-a write unit for each KiB deleted.`,
+Without --apply or --yes, purge only counts the expired records. It costs half a read unit per 4 KiB
+scanned and one write unit per KiB deleted.`,
 		Example: `  claimonce purge
   claimonce purge --yes --rate 500`,
 	}

@@ -51,7 +51,7 @@ func TestACorrectionStopsARequestThatIsStillQueued(t *testing.T) {
 		b.enqueue("o1", 120000)
 		b.does("terminate o1 --reason wrong~amount --yes", exitNotFound)
 		preview := b.does("terminate o1 --queued --reason wrong~amount", 0)
-		wantTexts(t, preview, `the tenant "acme"`, "misspelled", "in 29d")
+		wantTexts(t, preview, `tenant "acme")`, "misspelled", "in 29d")
 		b.does(nextCommand(t, preview), 0)
 		b.order("o1-v2", 1200)
 		b.redriveAll(exitRejected)
@@ -60,7 +60,7 @@ func TestACorrectionStopsARequestThatIsStillQueued(t *testing.T) {
 }
 
 func TestACorrectionIsRejectedIfTheQueuedRequestMayBePaidByNow(t *testing.T) {
-	for says, response := range map[string]error{"a second effect": nil, "Send no correction": errResponseLost} {
+	for says, response := range map[string]error{"a second effect": nil, "not send a correction": errResponseLost} {
 		withBank(t, func(t *testing.T, b *bank) {
 			const terminate = "terminate o1 --queued --reason wrong~amount"
 			b.enqueue("o1", 120000)

@@ -70,7 +70,7 @@ func TestPrintedCommandHidesAHostileTenantFromTheShellAndStillRuns(t *testing.T)
 	onCall(t, func(t *testing.T, h *harness) {
 		const tenant = `x\';evil;#`
 		preview := h.does("terminate k -o refund --queued --reason wrong -t "+tenant, exitOK)
-		_, command, _ := strings.Cut(preview, "To do it:\n  claimonce ")
+		_, command, _ := strings.Cut(preview, "To apply the change:\n  claimonce ")
 		if strings.ContainsAny(command, `\';#`) {
 			t.Errorf("got %s, want nothing that a shell acts on", command)
 		}

@@ -23,7 +23,7 @@ func (a *app) addWorkerFlags(cmd *cobra.Command) *queueflags.WorkerSettings {
 		"`name` of the dead-letter queue or topic (default: from the SQS redrive policy)")
 	f.StringVar(&w.Kafka.RedriveGroup, "redrive-group", "",
 		"Kafka `group` that tracks redrives (default claimonce-redrive-<dead-letter topic>)")
-	a.addKafkaFlags(cmd, &w.Kafka, "`name` of the worker's Kafka topic, or several with commas")
+	a.addKafkaFlags(cmd, &w.Kafka, "`name` of the worker's Kafka topic, or a comma-separated list")
 	return w
 }
 
@@ -32,12 +32,12 @@ func (a *app) addKafkaFlags(cmd *cobra.Command, k *queueflags.KafkaFlags, topicH
 	f := cmd.Flags()
 	k.Password = a.getenv("CLAIMONCE_KAFKA_PASSWORD")
 	k.ExtraOpts = a.kafkaOpts
-	f.StringSliceVar(&k.Brokers, "brokers", nil, "`addresses` of Kafka brokers, as in kafka-1.example.com:9092")
+	f.StringSliceVar(&k.Brokers, "brokers", nil, "`addresses` of Kafka brokers, such as kafka-1.example.com:9092")
 	f.StringSliceVar(&k.Topics, "topic", nil, topicHelp)
 	f.BoolVar(&k.TLS, "tls", false, "connect to Kafka with TLS; --sasl-user requires it, except on localhost")
 	f.StringVar(&k.CAFile, "tls-ca", "", "PEM `file` of the brokers' private CA; implies --tls")
 	f.StringVar(&k.CertFile, "tls-cert", "", "PEM `file` of a client certificate for Kafka; implies --tls")
-	f.StringVar(&k.KeyFile, "tls-key", "", "PEM `file` of that certificate's private key")
+	f.StringVar(&k.KeyFile, "tls-key", "", "PEM `file` of the client certificate's private key")
 	f.StringVar(&k.User, "sasl-user", "", "Kafka user `name`; the password comes from $CLAIMONCE_KAFKA_PASSWORD")
 	f.StringVar(&k.SASLMechanism, "sasl-mechanism", "",
 		"SASL `name`: PLAIN (the default), SCRAM-SHA-256, SCRAM-SHA-512 or AWS_MSK_IAM")
@@ -58,7 +58,7 @@ func (a *app) loadKafkaCredentials(ctx context.Context, k *queueflags.KafkaFlags
 
 func addRenamedTopicFlag(cmd *cobra.Command, k *queueflags.KafkaFlags) {
 	cmd.Flags().StringSliceVar(&k.RenamedTopics, "renamed-topic", nil,
-		"`old=new` sends a Kafka topic's dead letters to a successor or private topic in --topic")
+		"`old=new` sends a Kafka topic's dead letters to a replacement or private topic in --topic")
 }
 
 // connectToWorkerBroker validates w and adds either an SQS client or Kafka credentials to it.
@@ -86,11 +86,11 @@ func (a *app) addRoutingFlags(cmd *cobra.Command, r *triage.OperationRouting) {
 	r.Types = map[string]string{}
 	f := cmd.Flags()
 	f.VarP(&operationsFlag{names: &r.Operations}, "operation", "o",
-		"`name` of the operation; repeat it for several (default $CLAIMONCE_OPERATION)")
+		"`name` of the operation; repeatable (default $CLAIMONCE_OPERATION)")
 	f.Var(operationByTypeFlag(r.Types), "type",
-		"`type=operation` if a value of Operation-Name is not the operation's name")
+		"`type=operation` maps an Operation-Name value to an operation with a different name")
 	f.StringVar(&r.DefaultOperation, "default-operation", "",
-		"`name` of the operation that takes messages without Operation-Name")
+		"`name` of the operation that handles messages without Operation-Name")
 }
 
 // operationsFlag is a flag that can be repeated. Its first use replaces the default, even with an empty name.
@@ -125,7 +125,7 @@ func (t operationByTypeFlag) Set(pair string) error {
 	name, operation, _ := strings.Cut(pair, "=")
 	switch {
 	case name == "" || operation == "":
-		return usageErrorf("write it as in order.refund=refund")
+		return usageErrorf("expected type=operation, as in order.refund=refund")
 	case t[name] != "" && t[name] != operation:
 		return usageErrorf("the type %q can map to only one operation", name)
 	}
