@@ -151,7 +151,7 @@ func (p *tableScanPass) refreshTableSize(ctx context.Context) {
 	if err != nil && ctx.Err() == nil {
 		p.nextSizeAt = time.Now().Add(backoff.ExponentialDelay(10*time.Second, time.Hour, p.sizeFailures))
 		p.sizeFailures++
-		eng.Config().Logger.WarnContext(ctx, "the table's size cannot be read, so the scan may be too slow",
+		eng.Config().Logger.WarnContext(ctx, "cannot read the table size, so the scan may be too slow",
 			"operation", p.firstOperationReconciler().operation, "err", err)
 	}
 }
@@ -172,5 +172,5 @@ func (p *tableScanPass) logLargeScan(ctx context.Context) {
 		attrs = append(attrs, slog.Int64("read_units", p.size.Bytes/tablescan.BytesPerReadUnit))
 	}
 	p.firstOperationReconciler().engine.Config().Logger.LogAttrs(ctx, slog.LevelInfo,
-		"a scan of the whole table begins", attrs...)
+		"starting a full table scan", attrs...)
 }

@@ -96,7 +96,7 @@ const encodingGzip = "gzip"
 const encodingNil = "(nil)"
 
 var errUnsealed = fmt.Errorf("%w: the stored body is not sealed, so it may be forged: find out who wrote it; "+
-	"if the record is older than Config.Codec, set AcceptUnsealed", dedupe.ErrMisconfigured)
+	"if the record predates Config.Codec, set AcceptUnsealed", dedupe.ErrMisconfigured)
 
 // minCompressBytes is the size below which compression does not reduce storage costs.
 const minCompressBytes = 512
@@ -142,7 +142,7 @@ func (s *codecAndBlobStorage) compressAndSeal(
 	e.size = len(plain)
 	body, err := callCodec(ctx, c.Seal, key, e.body, v.digest(key, e))
 	if err != nil {
-		return encodedBody{}, fmt.Errorf("codec %s cannot seal: %w", c.Name(), err)
+		return encodedBody{}, fmt.Errorf("codec %s cannot seal the body: %w", c.Name(), err)
 	}
 	return encodedBody{body, e.encoding, e.size}, nil
 }
@@ -192,7 +192,7 @@ func (s *codecAndBlobStorage) openAndDecompress(
 				dedupe.ErrMisconfigured, step)
 		default:
 			if body, err = callCodec(ctx, c.Open, key, body, v.digest(key, e)); err != nil {
-				err = fmt.Errorf("codec %s cannot open: %w", step, err)
+				err = fmt.Errorf("codec %s cannot open the sealed body: %w", step, err)
 			}
 		}
 		if err != nil {
@@ -210,7 +210,7 @@ func decompress(body []byte, size int) ([]byte, error) {
 	}
 	out, err := io.ReadAll(io.LimitReader(r, int64(size)+1))
 	if err == nil && len(out) != size {
-		err = fmt.Errorf("%d bytes were compressed, %d or more come out", size, len(out))
+		err = fmt.Errorf("size mismatch: expected %d bytes, read %d", size, len(out))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("decompressing: %w", err)

@@ -69,7 +69,7 @@ func newCodec(seal string, keys map[string][]byte) (*aesCodec, error) {
 	c := &aesCodec{seal: seal, keys: map[string]cipher.AEAD{}}
 	for id, key := range keys {
 		if id == "" || len(id) > 255 || len(key) != keySize {
-			errs = append(errs, fmt.Errorf("key %q has %d bytes; ids have 1 to 255 and keys %d", id, len(key), keySize))
+			errs = append(errs, fmt.Errorf("key %q has %d bytes; want %d and a 1-255 byte ID", id, len(key), keySize))
 			continue
 		}
 		block, err := aes.NewCipher(key)
@@ -100,16 +100,16 @@ func (c *aesCodec) Seal(_ context.Context, _ dedupe.Key, plain, binding []byte) 
 // Open implements [results.Codec].
 func (c *aesCodec) Open(_ context.Context, _ dedupe.Key, sealed, binding []byte) ([]byte, error) {
 	if len(sealed) == 0 || len(sealed) < 1+int(sealed[0]) {
-		return nil, errors.New("too short to be sealed")
+		return nil, errors.New("the sealed body is too short")
 	}
 	head, rest := sealed[:1+int(sealed[0])], sealed[1+int(sealed[0]):]
 	aead, ok := c.keys[string(head[1:])]
 	if !ok {
-		return nil, fmt.Errorf("it was sealed with the key %q, which is not here: add it", head[1:])
+		return nil, fmt.Errorf("the body was sealed with unknown key %q; add that key to the codec", head[1:])
 	}
 	plain, err := aead.Open([]byte{}, nil, rest, slices.Concat(head, binding))
 	if err != nil {
-		return nil, errors.New("it was changed, or sealed for another place")
+		return nil, errors.New("the body was modified or was sealed with a different binding")
 	}
 	return plain, nil
 }

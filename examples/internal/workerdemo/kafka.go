@@ -49,7 +49,7 @@ func openKafkaTopic(ctx context.Context, brokers string) (queue.Source, requestS
 		return nil, nil, "", err
 	}
 	if err := makeTopics(ctx, producer, defaultTopic, deadLetterTopic); err != nil {
-		return nil, nil, "", fmt.Errorf("the topics at %s: %w", strings.Join(addresses, ","), err)
+		return nil, nil, "", fmt.Errorf("creating the topics at %s: %w", strings.Join(addresses, ","), err)
 	}
 	src := kafka.Topic(defaultTopic, kafka.Config{
 		Brokers: addresses, Group: group, DeadLetter: deadLetterTopic, Options: options,

@@ -218,7 +218,7 @@ func (s runSummary) print(w io.Writer, asJSON bool) error {
 	}
 	if !s.isConsistent() {
 		return fmt.Errorf("not every refund took effect once: "+
-			"%d effects for %d completed operations, %d double, %d unknown, %d in flight",
+			"%d effects for %d completed operations, %d paid twice, %d unknown, %d in flight",
 			s.Effects, s.Operations, s.DoubleEffects, s.Unknown, s.InFlight)
 	}
 	return nil

@@ -53,16 +53,16 @@ type options struct {
 func (o options) validate() error {
 	switch {
 	case (o.fifo || o.sns) && o.source != "sqs":
-		return fmt.Errorf("-fifo and -sns ask for an SQS queue, but -source is %q; leave one out", o.source)
+		return fmt.Errorf("-fifo and -sns require -source sqs, but -source is %q", o.source)
 	case o.brokers != "" && o.source != "kafka":
-		return fmt.Errorf("-brokers names a Kafka, but -source is %q; use -source kafka with it", o.source)
+		return fmt.Errorf("-brokers requires -source kafka, but -source is %q", o.source)
 	case o.queueURL != "" && o.source != "sqs":
-		return fmt.Errorf("-queue-url names an SQS queue, but -source is %q; leave one out", o.source)
+		return fmt.Errorf("-queue-url requires -source sqs, but -source is %q", o.source)
 	case o.queueURL != "" && strings.HasSuffix(o.queueURL, fifoSuffix) != o.fifo:
 		return fmt.Errorf("-queue-url %s: use -fifo if and only if the name ends in %s", o.queueURL, fifoSuffix)
 	case o.journal != "" && (o.store == "memory" || o.table == ""):
-		return errors.New("-journal keeps the provider's refunds between runs, but the records end with this " +
-			"process: a second run would pay again; use -table with it")
+		return errors.New("-journal keeps the provider's refunds between runs, but the records are lost when this " +
+			"process exits, so a second run would pay again; use -table to keep them")
 	}
 	return nil
 }
@@ -79,7 +79,7 @@ func Run(ctx context.Context, build ConfigBuilder, args []string, stdout, stderr
 		"(default: a broker in this process)")
 	fs.StringVar(&o.table, "table", "", "`name` of the DynamoDB table (default: a table in this process)")
 	fs.StringVar(&o.input, "input", "", "`file` of requests, one JSON object per line (default: the bundled file)")
-	fs.IntVar(&o.workers, "workers", 0, "`number` of handlers that run at a time (default 16)")
+	fs.IntVar(&o.workers, "workers", 0, "`number` of concurrent handlers (default 16)")
 	fs.BoolVar(&o.fifo, "fifo", false, "use an SQS FIFO queue")
 	fs.BoolVar(&o.sns, "sns", false, "wrap each message in an SNS envelope")
 	fs.BoolVar(&o.json, "json", false, "print the summary as one line of JSON")

@@ -121,7 +121,7 @@ func readInput(path, runName string) ([]inputMessage, error) {
 	if path != "" {
 		var err error
 		if data, err = os.ReadFile(path); err != nil {
-			return nil, fmt.Errorf("the input: %w", err)
+			return nil, fmt.Errorf("reading the input: %w", err)
 		}
 	}
 	var reqs []inputMessage
@@ -134,10 +134,10 @@ func readInput(path, runName string) ([]inputMessage, error) {
 		}
 		var r inputMessage
 		if err := json.Unmarshal(lines.Bytes(), &r); err != nil {
-			return nil, fmt.Errorf("the input, line %d: %w; each line is an object with attributes and body", n, err)
+			return nil, fmt.Errorf("input line %d: %w; each line must be an object with attributes and body", n, err)
 		}
 		if len(r.payload()) == 0 {
-			return nil, fmt.Errorf("the input, line %d has neither body nor text", n)
+			return nil, fmt.Errorf("input line %d has neither body nor text", n)
 		}
 		if key, ok := r.Attributes[queue.DefaultKeyAttribute]; ok {
 			r.Attributes[queue.DefaultKeyAttribute] = key + "-" + runName

@@ -59,13 +59,13 @@ func (r *refundTimeline) onTransition(t dedupe.Transition) {
 	switch {
 	case t.From == t.To: // Ignore writes that keep the state, such as lease renewals.
 	case t.To == dedupe.StateInProgress:
-		r.print("worker", "claims the key, and runs the handler")
+		r.print("worker", "claims the key and runs the handler")
 	case t.To == dedupe.StateUnknown:
 		r.print("worker", "marks the refund unknown: a retry could pay twice")
 	case t.To == dedupe.StateCompleted && t.From == dedupe.StateUnknown:
-		r.print("reconciler", "finds the payment at the bank, and stores the result")
+		r.print("reconciler", "finds the payment at the bank and stores the result")
 	default:
-		r.print("store", "now has the refund as "+string(t.To))
+		r.print("store", "records the refund as "+string(t.To))
 	}
 }
 
@@ -75,8 +75,8 @@ func (r *refundTimeline) onDelivery(e consumer.Event) {
 	case e.Disposition == queue.DeadLettered:
 		r.print("worker", "dead-letters the message: "+explainDeadLetter(e.Reason))
 	case e.Outcome == outcome.InProgress || e.Outcome == outcome.Unknown:
-		r.reportWait.Do(func() { r.print("worker", "gets a duplicate, and makes it wait") })
+		r.reportWait.Do(func() { r.print("worker", "gets a duplicate and makes it wait") })
 	case e.Disposition == queue.Acked && e.Skipped:
-		r.print("worker", "gets the message again, and skips it: already paid")
+		r.print("worker", "gets the message again and skips it: already paid")
 	}
 }

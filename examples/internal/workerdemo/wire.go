@@ -51,7 +51,7 @@ func openBackends(ctx context.Context, o options) (backends, error) {
 	case "kafka":
 		p.source, p.send, sourceName, err = openKafkaTopic(ctx, o.brokers)
 	default:
-		err = fmt.Errorf("-source %q is not known; use sqs, kafka or memory", o.source)
+		err = fmt.Errorf("unknown -source %q; use sqs, kafka or memory", o.source)
 	}
 	if err != nil {
 		return p, err
@@ -63,7 +63,7 @@ func openBackends(ctx context.Context, o options) (backends, error) {
 	case "dynamo":
 		p.store, storeName, err = openDynamoTable(ctx, o, local)
 	default:
-		err = fmt.Errorf("-store %q is not known; use dynamo or memory", o.store)
+		err = fmt.Errorf("unknown -store %q; use dynamo or memory", o.store)
 	}
 	p.description = sourceName + ", " + storeName
 	return p, err

@@ -35,7 +35,7 @@ test('checkout', async (t) => {
   for (const [width, colorScheme] of [[1120, 'light'], [375, 'dark']]) {
     await scenario(`the page tells of a timeout, ${width}`, 'tok_timeout', async (page) => {
       await page.click('#pay');
-      await shows(page, '#story', 'The reconciler has found the charge');
+      await shows(page, '#story', 'The reconciler found the charge');
       assert.deepEqual([...new Set(await panel(page, '#story strong').allTextContents())],
         ['In progress', 'No response from the bank', 'Unknown', 'Unknown, reconciling', 'Completed']);
       assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width);

@@ -25,7 +25,7 @@ func (b bankClient) Charge(ctx context.Context, key, orderKey string, c shop.Cha
 	case errors.Is(err, fakebank.ErrDeclined):
 		err = dedupe.Permanent(err)
 	case err != nil:
-		b.postEvent(ctx, orderKey, "bad", "No response from the bank", "The call timed out, or its connection broke.")
+		b.postEvent(ctx, orderKey, "bad", "No response from the bank", "The call timed out or the connection was lost.")
 	}
 	return paid.ID, err
 }

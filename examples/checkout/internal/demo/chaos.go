@@ -55,7 +55,7 @@ func (s *shopHarness) runChaosTest(ctx context.Context, n int, stdout, stderr io
 	if err := errors.Join(chargesErr, recordsErr); err != nil {
 		return err
 	}
-	fmt.Fprintf(stderr, "the provider was asked %d times about an unknown outcome\n", s.lookups.Load())
+	fmt.Fprintf(stderr, "the provider received %d lookups for unknown outcomes\n", s.lookups.Load())
 	r := compareReceipts(c.receipts, charges)
 	r.Replayed = s.network.replayed.Load()
 	r.Unknown = unresolved
@@ -113,7 +113,7 @@ func (s *shopHarness) awaitRecovery(ctx context.Context, c *simulatedCustomers) 
 		}
 		hopeless := dead > 0 || compareReceipts(nil, charges).DoubleCharges > 0
 		if hopeless || time.Now().After(deadline) || !backoff.Sleep(ctx, time.Second) {
-			return fmt.Errorf("gave up: %d customers waiting, %d messages queued, %d dead", waiting, queued, dead)
+			return fmt.Errorf("gave up: %d customers waiting, %d messages queued, %d in the DLQ", waiting, queued, dead)
 		}
 	}
 }

@@ -30,14 +30,14 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	flags := flag.NewFlagSet("checkout", flag.ContinueOnError)
 	flags.SetOutput(stderr)
-	play := flags.Bool("json", false, "play payments with random faults and kills, then print one line of JSON")
-	payments := flags.Int("payments", 1000, "how many payments -json plays; it kills one process for each")
-	guess := flags.Bool("guess", false, "break the protection: the worker charges again instead of asking the provider")
+	play := flags.Bool("json", false, "run payments with random faults and crashes, then print one line of JSON")
+	payments := flags.Int("payments", 1000, "number of payments to run with -json; one process is killed per payment")
+	guess := flags.Bool("guess", false, "disable the protection: charge again without checking with the provider")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
 	if flags.NArg() > 0 || *payments < 1 {
-		return errors.New("give only flags, and at least one payment; see -help")
+		return errors.New("positional arguments are not allowed, and -payments must be at least 1; see -help")
 	}
 
 	ctx, fail := context.WithCancelCause(ctx)
@@ -51,7 +51,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		err := sys.runChaosTest(ctx, *payments, stdout, stderr)
 		return cmp.Or(context.Cause(ctx), err)
 	}
-	fmt.Fprintf(stdout, "Open %s and try to pay twice. Ctrl-C ends the demo.\n", sys.front.URL)
+	fmt.Fprintf(stdout, "Open %s and try to pay twice. Press Ctrl-C to stop the demo.\n", sys.front.URL)
 	<-ctx.Done()
 	if err := context.Cause(ctx); errors.Is(err, errCrashed) {
 		return err

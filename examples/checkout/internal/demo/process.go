@@ -25,7 +25,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 )
 
-var errCrashed = errors.New("ended by itself")
+var errCrashed = errors.New("exited unexpectedly")
 
 // A restartableProcess is one part of the shop, which can be killed and started again. It is safe for concurrent use.
 type restartableProcess struct {

@@ -71,28 +71,28 @@ func (c timelineClient) postTransition(ctx context.Context, o dedupe.Transition)
 	tell := func(tone, title, text string) { c.postEvent(ctx, o.Key.ID, tone, title, text) }
 	switch resolved := o.Event == "resolve"; {
 	case o.Outcome == outcome.Claimed && o.To == dedupe.StateUnknown:
-		tell("warn", "Unknown", "A worker tries again. An earlier request may still reach the bank.")
+		tell("warn", "Unknown", "A worker is retrying. An earlier request may still reach the bank.")
 	case o.From == o.To:
 	case o.To == dedupe.StateInProgress:
-		tell("info", "In progress", "A worker has claimed the key, and calls the bank.")
+		tell("info", "In progress", "A worker claimed the key and is calling the bank.")
 	case o.To == dedupe.StateExhausted:
-		tell("warn", "Exhausted", "The attempts are used up. The payment waits for a redrive.")
+		tell("warn", "Exhausted", "No attempts remain. The payment is waiting for a redrive.")
 	case o.To == dedupe.StateUnknown:
-		tell("warn", "Unknown", "The bank may have charged. claimonce doesn't guess, and waits for late requests.")
+		tell("warn", "Unknown", "The card may have been charged. claimonce waits in case the request arrives late.")
 	case o.To == dedupe.StateCompleted && resolved:
-		tell("good", "Completed", "The reconciler has found the charge at the bank. Nobody charges again.")
+		tell("good", "Completed", "The reconciler found the charge at the bank, so the card isn't charged again.")
 	case o.To == dedupe.StateCompleted:
-		tell("good", "Completed", "The bank has charged. Every retry gets this receipt.")
+		tell("good", "Completed", "The bank charged the card. Every retry gets this receipt.")
 	case o.To == dedupe.StateFailed:
-		tell("bad", "Failed", "The bank has declined. Every retry gets this result.")
+		tell("bad", "Failed", "The bank declined the charge. Every retry gets this result.")
 	case o.To == dedupe.StateTerminated:
-		tell("bad", "Terminated", "An operator has ended the payment. The customer should contact support.")
+		tell("bad", "Terminated", "An operator terminated the payment. The customer should contact support.")
 	case resolved:
-		tell("info", "Retryable", "The reconciler has found no charge at the bank, so a new attempt is safe.")
+		tell("info", "Retryable", "The reconciler found no charge at the bank, so a new attempt is safe.")
 	default:
 		tell("info", "Retryable", "Nothing was charged, so a new attempt is safe.")
 	}
 	if o.Event == "begin_reconcile" && o.To == dedupe.StateUnknown && o.Outcome == outcome.Applied {
-		tell("warn", "Unknown, reconciling", "The reconciler looks the key up at the bank.")
+		tell("warn", "Unknown, reconciling", "The reconciler is looking up the key at the bank.")
 	}
 }

@@ -20,7 +20,7 @@ var (
 	ErrVoided      = errors.New("the key was voided")
 )
 
-var errTimeout = errors.New("no response in time")
+var errTimeout = errors.New("timed out waiting for a response")
 
 // Timeout is the longest time that a request can take.
 const Timeout = 300 * time.Millisecond
@@ -69,7 +69,7 @@ func Open(path string) (*Bank, error) {
 	}
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("the provider's journal: %w", err)
+		return nil, fmt.Errorf("opening the provider's journal: %w", err)
 	}
 	b.file = f
 	lines := bufio.NewScanner(f)
