@@ -26,7 +26,7 @@ const (
 // scanRateLimits prevents a scan from using up store capacity that the workers need.
 type scanRateLimits struct {
 	parallel  int     // maximum number of concurrent page reads
-	pageSize  int     // records
+	pageSize  int     // maximum records per page
 	burstRate float64 // maximum records per second when RunOnce compensates for its idle time
 }
 
