@@ -20,8 +20,8 @@ import (
 
 const envFile = "claimonce.env"
 
-// envScript points a shell to the local server. It overrides the settings that could lead to another server.
-// The region is there twice, because Python's boto3 reads only AWS_DEFAULT_REGION.
+// envScript points a shell's AWS environment variables at the local server, overriding any setting that could send
+// requests elsewhere. It sets both region variables because Python's boto3 reads only AWS_DEFAULT_REGION.
 const envScript = `unset AWS_PROFILE AWS_SESSION_TOKEN AWS_ENDPOINT_URL_SQS AWS_ENDPOINT_URL_DYNAMODB
 export AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test AWS_REGION=us-east-1 AWS_DEFAULT_REGION=us-east-1
 export AWS_IGNORE_CONFIGURED_ENDPOINT_URLS=false AWS_USE_FIPS_ENDPOINT=false AWS_USE_DUALSTACK_ENDPOINT=false
@@ -29,8 +29,8 @@ export AWS_ENDPOINT_URL=%s
 export QUEUE_URL=%s
 `
 
-// serveLocal serves SQS and DynamoDB from memory, with the queue and the table in place, until ctx ends.
-// With -kafka it serves Kafka too. The file of variables appears when all servers are ready.
+// serveLocal runs in-memory SQS and DynamoDB servers, plus Kafka if -kafka is set, until ctx is done. It creates the
+// queue and the table, and writes envFile once all the servers are ready.
 func serveLocal(ctx context.Context, o options, stdout io.Writer) (err error) {
 	//nolint:contextcheck // Listen does not block.
 	server, err := awstest.New().Listen(fmt.Sprintf("127.0.0.1:%d", o.port))
@@ -65,10 +65,10 @@ func serveLocal(ctx context.Context, o options, stdout io.Writer) (err error) {
 	return nil
 }
 
-// kafkaPartitions are enough to watch a few workers share a topic.
+// kafkaPartitions is the number of partitions per topic, enough to show several workers sharing a topic.
 const kafkaPartitions = 3
 
-// serveKafka starts a broker on 127.0.0.1 that keeps the topics of -kafka in memory.
+// serveKafka starts an in-memory broker on 127.0.0.1 with the topics listed in -kafka.
 func serveKafka(o options) (*kfake.Cluster, error) {
 	broker, err := kfake.NewCluster(kfake.Ports(o.kafkaPort), kfake.SeedTopics(kafkaPartitions, o.kafkaTopics()...))
 	if err != nil {
@@ -77,7 +77,8 @@ func serveKafka(o options) (*kfake.Cluster, error) {
 	return broker, nil
 }
 
-// kafkaTopicPattern rejects a leading -, which is the next flag if the list was left out.
+// kafkaTopicPattern matches a valid topic name. It rejects a leading hyphen so that the next flag is not mistaken for a
+// topic when the user omits the value of -kafka.
 var kafkaTopicPattern = regexp.MustCompile(`^[a-zA-Z0-9._][a-zA-Z0-9._-]{0,248}$`)
 
 func (o options) validateKafkaFlags(p *configcheck.Problems) {

@@ -20,7 +20,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// timeout limits the whole setup. An emulator may need long to start DynamoDB, but a dead one must not hang.
+// timeout bounds the whole setup, so that an unresponsive emulator cannot make it hang. It is generous because an
+// emulator can be slow to start DynamoDB.
 const timeout = 3 * time.Minute
 
 func main() {
@@ -83,7 +84,8 @@ func ensureResources(ctx context.Context, cfg aws.Config, opts options, found *r
 	return nil
 }
 
-// ensureTable creates the table, or checks it. It never changes an existing one, which may be another program's.
+// ensureTable creates the table if it is missing and checks it otherwise. It never modifies an existing table, which
+// may belong to another program.
 func ensureTable(ctx context.Context, client *dynamodb.Client, table string, found *resourceReport) error {
 	plan, err := dynamo.PlanSetup(ctx, client, table)
 	if e, ok := errors.AsType[*awshttp.ResponseError](err); ok && e.HTTPStatusCode() == http.StatusNotImplemented {
@@ -107,14 +109,14 @@ func ensureTable(ctx context.Context, client *dynamodb.Client, table string, fou
 	return nil
 }
 
-// resourceReport collects the state of each resource and the settings that differ.
+// resourceReport collects the state of each resource and the settings that differ from the requested ones.
 type resourceReport struct {
 	queueURL    string
 	lines       []string
 	differences []string
 }
 
-// addResource reports one resource.
+// addResource adds a status line for a resource to the report. where is the resource's URL or ARN, if any.
 func (r *resourceReport) addResource(resource, where string, created bool, differences []string) {
 	state := "exists as wanted"
 	switch {
@@ -137,7 +139,7 @@ func (r *resourceReport) addDifferences(resource string, differences ...string) 
 	}
 }
 
-// warnUnsupported reports features that the server lacks. They do not fail the run.
+// warnUnsupported adds warnings about features that the server does not support. They do not cause setup to fail.
 func (r *resourceReport) warnUnsupported(resource string, warnings []string) {
 	for _, warning := range warnings {
 		r.lines = append(r.lines, resource+": warning: "+warning)

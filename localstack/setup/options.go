@@ -18,7 +18,7 @@ type options struct {
 	topic              string
 	rawDelivery, local bool
 	port               int
-	kafka              string // topics, with commas
+	kafka              string // comma-separated topic names
 	kafkaPort          int
 	region, endpoint   string
 	maxReceives        int
@@ -57,7 +57,7 @@ func parseFlags(args []string, stderr io.Writer) (options, error) {
 	return o, o.validate()
 }
 
-// validate reports all problems at once.
+// validate checks the flags and reports all problems in a single error.
 func (o options) validate() error {
 	var p configcheck.Problems
 	p.AddIf(o.local && (o.endpoint != "" || o.region != "" || o.topic != ""),

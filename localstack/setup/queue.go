@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/internal/queueattrs"
 )
 
-// sqsAPI is the part of the SQS client that is used.
+// sqsAPI is the subset of the SQS client that setup uses.
 type sqsAPI interface {
 	GetQueueUrl(context.Context, *sqs.GetQueueUrlInput, ...func(*sqs.Options)) (*sqs.GetQueueUrlOutput, error)
 	CreateQueue(context.Context, *sqs.CreateQueueInput, ...func(*sqs.Options)) (*sqs.CreateQueueOutput, error)
@@ -28,7 +28,7 @@ type sqsAPI interface {
 		...func(*sqs.Options)) (*sqs.SetQueueAttributesOutput, error)
 }
 
-// queueSpec holds the wanted settings of a queue.
+// queueSpec holds the desired settings of a queue.
 type queueSpec struct {
 	role, name string
 	attributes map[string]string
@@ -37,13 +37,15 @@ type queueSpec struct {
 // existingQueue holds the address and the policies of an existing queue.
 type existingQueue struct{ name, url, arn, policy, redriveAllowPolicy string }
 
-// redrivePolicy is the RedrivePolicy attribute. SQS takes the count as a number or a string and gives back either.
+// redrivePolicy is the RedrivePolicy attribute. SQS accepts the count as a number or a string and may return either
+// form.
 type redrivePolicy struct {
 	Target string      `json:"deadLetterTargetArn"`
 	Count  json.Number `json:"maxReceiveCount"`
 }
 
-// ensureQueues makes the dead-letter queue first, since the queue's redrive policy names it.
+// ensureQueues sets up the work queue and its dead-letter queue. The dead-letter queue comes first because the work
+// queue's redrive policy needs its ARN.
 func ensureQueues(ctx context.Context, api sqsAPI, o options, found *resourceReport) (existingQueue, error) {
 	dead, err := ensureQueue(ctx, api, queueSpec{"dead-letter queue", o.dlq, queueattrs.DeadLetterAttributes()}, found)
 	if err != nil {
@@ -57,7 +59,8 @@ func ensureQueues(ctx context.Context, api sqsAPI, o options, found *resourceRep
 	return work, ensureRedriveAllowPolicy(ctx, api, dead, work, found)
 }
 
-// ensureRedriveAllowPolicy reserves the dead-letter queue for the work queue, unless it has such a policy already.
+// ensureRedriveAllowPolicy allows only the work queue to use the dead-letter queue. An existing RedriveAllowPolicy is
+// checked but never replaced.
 func ensureRedriveAllowPolicy(ctx context.Context, api sqsAPI, dead, work existingQueue, found *resourceReport) error {
 	if dead.redriveAllowPolicy != "" {
 		if !strings.Contains(dead.redriveAllowPolicy, strconv.Quote(work.arn)) {
@@ -75,7 +78,7 @@ func ensureRedriveAllowPolicy(ctx context.Context, api sqsAPI, dead, work existi
 	return nil
 }
 
-// ensureQueue creates a missing queue, or compares the settings of an existing queue.
+// ensureQueue creates the queue if it is missing. Otherwise it reports any settings that differ from want.
 func ensureQueue(ctx context.Context, api sqsAPI, want queueSpec, found *resourceReport) (existingQueue, error) {
 	if strings.HasSuffix(want.name, fifoSuffix) {
 		want.attributes["FifoQueue"] = "true"
@@ -106,7 +109,8 @@ func ensureQueue(ctx context.Context, api sqsAPI, want queueSpec, found *resourc
 	}, nil
 }
 
-// getOrCreateQueue looks for the queue first. If attributes differ, CreateQueue fails without naming them.
+// getOrCreateQueue looks up the queue before trying to create it, because if the queue exists with different
+// attributes, CreateQueue fails without saying which ones differ.
 func getOrCreateQueue(ctx context.Context, api sqsAPI, want queueSpec) (url string, created bool, err error) {
 	url, err = queueURL(ctx, api, want.name)
 	if err == nil || !isQueueNotFound(err) {
@@ -116,7 +120,7 @@ func getOrCreateQueue(ctx context.Context, api sqsAPI, want queueSpec) (url stri
 	if err == nil {
 		return aws.ToString(out.QueueUrl), true, nil
 	}
-	if _, raced := errors.AsType[*types.QueueNameExists](err); raced { // another run of this program was faster
+	if _, raced := errors.AsType[*types.QueueNameExists](err); raced { // a concurrent run created the queue first
 		url, err = queueURL(ctx, api, want.name)
 		return url, false, err
 	}
@@ -131,7 +135,8 @@ func queueURL(ctx context.Context, api sqsAPI, name string) (string, error) {
 	return aws.ToString(out.QueueUrl), nil
 }
 
-// isQueueNotFound checks the error's type and code, because some servers send only the code of the older protocol.
+// isQueueNotFound reports whether err means that the queue does not exist. It checks the error code as well as the
+// type, because some servers return only the code used by the older SQS protocol.
 func isQueueNotFound(err error) bool {
 	if _, ok := errors.AsType[*types.QueueDoesNotExist](err); ok {
 		return true
@@ -140,7 +145,7 @@ func isQueueNotFound(err error) bool {
 	return ok && strings.HasSuffix(coded.ErrorCode(), "NonExistentQueue")
 }
 
-// diffAttributes lists the attributes that differ, in a fixed order.
+// diffAttributes describes each attribute in want that has a different value in got, sorted by name.
 func diffAttributes(want, got map[string]string) []string {
 	var differences []string
 	for _, name := range slices.Sorted(maps.Keys(want)) {

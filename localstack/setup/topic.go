@@ -14,7 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 )
 
-// snsAPI is the part of the SNS client that is used.
+// snsAPI is the subset of the SNS client that setup uses.
 type snsAPI interface {
 	GetTopicAttributes(context.Context, *sns.GetTopicAttributesInput,
 		...func(*sns.Options)) (*sns.GetTopicAttributesOutput, error)
@@ -26,8 +26,8 @@ type snsAPI interface {
 	Subscribe(context.Context, *sns.SubscribeInput, ...func(*sns.Options)) (*sns.SubscribeOutput, error)
 }
 
-// ensureTopic creates a topic that delivers to the queue. It sets the queue's policy before it subscribes the queue.
-// Otherwise messages published in between would be lost.
+// ensureTopic creates a topic that delivers to the queue. It sets the queue's policy before subscribing the queue,
+// because otherwise messages published between the two calls would be lost.
 func ensureTopic(
 	ctx context.Context, topics snsAPI, queues sqsAPI, o options, to existingQueue, found *resourceReport,
 ) error {
@@ -74,7 +74,7 @@ func createTopic(ctx context.Context, api snsAPI, name, arn string) (created boo
 	return true, err
 }
 
-// allowTopicToSend gives the queue a policy that lets the topic send to it, unless it has one.
+// allowTopicToSend sets a queue policy that lets the topic send messages. An existing policy is never replaced.
 // https://docs.aws.amazon.com/sns/latest/dg/subscribe-sqs-queue-to-sns-topic.html
 func allowTopicToSend(
 	ctx context.Context, api sqsAPI, name string, to existingQueue, topic string, found *resourceReport,
@@ -102,7 +102,8 @@ func allowTopicToSend(
 	return err
 }
 
-// ensureSubscription creates a missing subscription, or compares the settings of an existing one.
+// ensureSubscription subscribes the queue to the topic. If the subscription already exists, it reports any difference
+// in the RawMessageDelivery setting instead.
 func ensureSubscription(
 	ctx context.Context, api snsAPI, topic, queue, raw string,
 ) (created bool, differences []string, err error) {

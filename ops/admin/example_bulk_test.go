@@ -13,7 +13,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A bad deploy has failed two refunds. The shop blocks new orders for them, and lists the keys that it still owes.
+// Retry two refunds that failed because of a bad deploy. The shop has blocked new orders for them and exported the keys
+// of the refunds that it still owes.
 func ExampleClient_DecideBulk() {
 	ctx := context.Background()
 	owed := []dedupe.Key{{Operation: "refund", ID: "order-17"}, {Operation: "refund", ID: "order-18"}}
@@ -23,7 +24,7 @@ func ExampleClient_DecideBulk() {
 	list := admin.KeyList{Keys: owed, State: dedupe.StateFailed, AsOf: exportedAt}
 	retry := admin.Decision{Action: admin.ActionAllowRetry, By: admin.Actor{Name: "ann", Reason: "bad deploy"}}
 	client := &admin.Client{Dedupe: deduper, AuditSink: &audit.Memory{}}
-	for range 2 { // The second run of the list retries nothing.
+	for range 2 { // Running the same list a second time retries nothing.
 		plan, err := client.PlanBulk(ctx, list, retry, admin.BatchOptions{})
 		if err != nil {
 			log.Fatal(err)
@@ -39,7 +40,7 @@ func ExampleClient_DecideBulk() {
 	// 0 may run again, 2 skipped
 }
 
-// A thumbnail has used up its attempts, and nobody needs it any more.
+// Terminate a thumbnail job that has exhausted its attempts and is no longer needed.
 func ExampleClient_PlanExhausted() {
 	ctx := context.Background()
 	deduper, err := dedupe.NewClient(memstore.New(), dedupe.Config{MaxAttempts: 1})

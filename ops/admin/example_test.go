@@ -13,7 +13,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// Ann finds an unknown refund and completes its step. Bob saw the same record, but decides too late.
+// Ann finds a refund with an unknown outcome and marks its step as completed. Bob saw the same record, but his decision
+// is rejected because Ann changed the record first.
 func Example() {
 	ctx, key := context.Background(), dedupe.Key{Operation: "refund", ID: "order-17"}
 	deduper, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
@@ -39,7 +40,7 @@ func Example() {
 	rec, err := client.Decide(ctx, seen, admin.Decision{
 		Action: admin.ActionResolve, Step: "refund", ProviderID: "re_91", By: ann, Revision: seen.Revision,
 	})
-	fmt.Println(rec.State, rec.Partial(), err) // The next delivery completes it.
+	fmt.Println(rec.State, rec.Partial(), err) // The next delivery completes the operation.
 
 	bob := admin.Actor{Name: "bob", Reason: "I cannot find it"}
 	retry := admin.Decision{Action: admin.ActionAllowRetry, By: bob, Revision: seen.Revision}

@@ -7,26 +7,27 @@ import (
 )
 
 // entryBuffer queues audit entries between the workers, which call [Trail.Observe], and the one goroutine that writes
-// them to the sink. A slow sink must not stop the workers, so entries that don't fit are dropped. A marker entry then
+// them to the sink. A slow sink must not block the workers, so entries that don't fit are dropped. A marker entry then
 // tells readers how many are missing.
 //
-// It is a locked slice rather than a channel, because the marker must take the dropped entries' place in the order.
+// It uses a slice and a mutex rather than a channel, because the marker must be inserted exactly where the dropped
+// entries would have been.
 type entryBuffer struct {
-	idPrefix string // the trail's random name
+	idPrefix string // random prefix shared by all of the trail's entry IDs
 	limit    int
 
 	mu         sync.Mutex
 	entries    []Entry
-	nextSeq    uint64 // number of the next ID
+	nextSeq    uint64 // sequence number for the next entry ID
 	dropMarker Entry  // the pending marker, if Dropped > 0
-	dropped    int64  // the total
-	inFlight   int    // entries on their way to the sink
-	stalled    bool   // a caller's wait has timed out since the last takeBatch
-	closed     bool   // tryPush rejects entries
-	writerDone bool   // the appending goroutine has ended
+	dropped    int64  // total number of entries dropped
+	inFlight   int    // entries taken from the buffer but not yet stored by the sink
+	stalled    bool   // a caller has timed out waiting for space since the last takeBatch
+	closed     bool   // if true, tryPush rejects new entries
+	writerDone bool   // the writer goroutine has exited
 
-	notEmpty chan struct{} // holds one token while there may be something to take
-	notFull  chan struct{} // closed and replaced when something was taken
+	notEmpty chan struct{} // signals the writer that entries may be available
+	notFull  chan struct{} // closed and replaced whenever takeBatch frees up space
 }
 
 func newEntryBuffer(name string, limit int) *entryBuffer {
@@ -56,7 +57,7 @@ func (b *entryBuffer) recordDrop(at time.Time, waited bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.dropped++
-	if b.writerDone { // Nobody would append the marker.
+	if b.writerDone { // The writer has exited, so a marker would never be written.
 		return
 	}
 	at = at.Round(0).UTC()
@@ -69,8 +70,8 @@ func (b *entryBuffer) recordDrop(at time.Time, waited bool) {
 	b.wakeWriter()
 }
 
-// addDropMarker adds the marker for dropped entries.
-// It may exceed the limit: at most one marker lies between two entries.
+// addDropMarker appends the pending drop marker, if any. The marker may push the buffer over its limit, but the excess
+// is bounded because there is at most one marker between any two entries.
 func (b *entryBuffer) addDropMarker() {
 	if b.dropMarker.Dropped > 0 {
 		b.add(b.dropMarker)
@@ -91,12 +92,12 @@ func (b *entryBuffer) wakeWriter() {
 	}
 }
 
-// takeBatch removes up to n entries and wakes the callers that wait for free space.
+// takeBatch removes and returns up to n entries, and wakes any callers waiting for space.
 func (b *entryBuffer) takeBatch(n int) []Entry {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.entries) == 0 {
-		b.addDropMarker() // No later entry has added the marker.
+		b.addDropMarker() // Flush any pending marker without waiting for the next push.
 	}
 	n = min(n, len(b.entries))
 	batch := append([]Entry(nil), b.entries[:n]...)
@@ -113,14 +114,14 @@ func (b *entryBuffer) takeBatch(n int) []Entry {
 	return batch
 }
 
-// markWriterDone records that the appending goroutine has ended. Entries may be left.
+// markWriterDone records that the writer goroutine has exited, possibly leaving entries in the buffer.
 func (b *entryBuffer) markWriterDone() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.writerDone = true
 }
 
-// markEntriesDone records that n of the taken entries are done.
+// markEntriesDone records that the sink has stored n of the in-flight entries.
 func (b *entryBuffer) markEntriesDone(n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -139,7 +140,7 @@ func (b *entryBuffer) pendingAndDroppedCounts() (waiting int, dropped int64) {
 	return waiting, b.dropped
 }
 
-// close makes tryPush reject, and wakes the callers that wait for free space.
+// close makes tryPush reject new entries and wakes any callers waiting for space.
 func (b *entryBuffer) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

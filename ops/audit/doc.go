@@ -5,7 +5,7 @@
 //	trail, err := audit.New(file, audit.Config{Logger: logger})
 //	client, err := dedupe.NewClient(store, dedupe.Config{Observe: trail.Observe})
 //	…
-//	err = trail.Close(ctx) // after the workers have ended
+//	err = trail.Close(ctx) // after the workers have stopped
 //
 // The sinks are [Log], [JSONLines], [File], and the tables of packages dynamoaudit and pgaudit. A sink that is also a
 // [Reader] lets the console show an operation's history. To combine a trail with metrics, use [dedupe.Observers].
@@ -14,17 +14,18 @@
 //
 // # What a trail holds
 //
-// It has an [Entry] for every change of state, every decision of an operator, every incident, and every outcome whose
-// write failed. [Config.AllEvents] adds the rest.
+// A trail has an [Entry] for every state change, operator decision and incident, and for every outcome that could not
+// be written to the store. [Config.AllEvents] adds all remaining events.
 //
-// It never holds payloads or results. It holds raw keys, labels and error texts only with [Config.IncludeDetails].
-// Otherwise keys are hashed, which does not protect short or guessable ones.
+// A trail never contains payloads or results. It contains raw keys, labels and error messages only if
+// [Config.IncludeDetails] is set. Otherwise keys are hashed, although hashing does not protect short or guessable keys.
 //
 // # Entries can be lost
 //
 // A worker never waits more than 10 ms for the trail. If the sink is slow and the buffer is full, entries are dropped,
 // counted and logged, and an [EventDropped] entry marks their place.
 //
-// A killed process loses its buffered entries without a mark, usually those of the last 100 ms. In a complete trail,
-// each entry's From equals the previous To. Only the record decides whether an operation runs, never the trail.
+// If a process is killed, its buffered entries (usually the last 100 ms worth) are lost without a marker. In a trail
+// with no gaps, each entry's From equals the previous entry's To. Whether an operation runs depends only on its record,
+// never on the trail.
 package audit

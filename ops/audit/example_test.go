@@ -80,7 +80,7 @@ func ExampleJSONLines() {
 	// complete completed
 }
 
-// Read one operation's entries back.
+// Read the audit history of one operation.
 func ExampleHistory() {
 	archive := new(audit.Memory) // In production, use ops/audit/dynamoaudit or store/postgres/pgaudit.
 	trail, err := audit.New(archive, audit.Config{})
@@ -121,13 +121,13 @@ func ExampleTrail_Flush() {
 	}
 	fmt.Println(trail.Counts().Appended, "entries are stored")
 
-	if err := trail.Close(ctx); err != nil { // Only a program that ends closes its trail.
+	if err := trail.Close(ctx); err != nil { // Close the trail only when the program exits.
 		log.Fatal(err)
 	}
 	// Output: 2 entries are stored
 }
 
-// refund runs one operation and ends the trail.
+// refund runs one operation and closes the trail.
 func refund(trail *audit.Trail) {
 	ctx := context.Background()
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{Observe: trail.Observe})
@@ -145,7 +145,7 @@ func refund(trail *audit.Trail) {
 	}
 }
 
-// Your own observer can write the same entries as a trail does.
+// Use EntryOf in a custom observer to produce the same entries as a Trail.
 func ExampleEntryOf() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{
 		Observe: func(_ context.Context, o dedupe.Transition) {

@@ -9,23 +9,24 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A Reader queries the audit trail for the console and the command line. It returns entries oldest first, and is safe
-// for concurrent use.
+// A Reader queries the audit trail for the console and the CLI. It returns entries oldest first and is safe for
+// concurrent use.
 //
 // One corrupt entry must not hide the others. HistoryByHash and Decisions return an [EventDropped] entry in its place,
 // so that an operator sees the gap. Outcomes leaves it out.
 type Reader interface {
-	// HistoryByHash returns the entries of one operation, whose key has this [dedupe.Key.Hash].
+	// HistoryByHash returns the entries for the operation whose key has the given [dedupe.Key.Hash].
 	HistoryByHash(ctx context.Context, tenant, operation, hash string) ([]Entry, error)
-	// Outcomes returns the newest entries from since on for which [Entry.IsOutcome] holds. It reads about limit
-	// entries at most, which must be positive, and may return fewer. If more is true, it may have left out older ones.
-	// A reader may forget outcomes after two days, but keeps them in their histories.
+	// Outcomes returns the most recent entries that satisfy [Entry.IsOutcome], going back no further than since. It
+	// reads up to roughly limit entries and may return fewer; limit must be positive. If more is true, older entries
+	// may have been omitted. A reader may stop listing an outcome after two days, but keeps it in the operation's
+	// history.
 	Outcomes(ctx context.Context, since time.Time, limit int) (entries []Entry, more bool, err error)
-	// Decisions returns the entries that name an Operator, from since on.
+	// Decisions returns the entries that have an Operator and were recorded at or after the given time.
 	Decisions(ctx context.Context, since time.Time) ([]Entry, error)
 }
 
-// History returns the entries of one operation.
+// History returns the audit entries for the operation with the given key.
 func History(ctx context.Context, r Reader, key dedupe.Key) ([]Entry, error) {
 	return r.HistoryByHash(ctx, key.Tenant, key.Operation, key.Hash())
 }

@@ -23,9 +23,9 @@ import (
 // [Trail.Close], and a second one during each call to the sink.
 //
 // Invariants:
-//   - The sink gets the entries in the order of their IDs, and never two calls at a time.
-//   - A sink cannot stop a worker: [Trail.Observe] drops an entry before it waits longer than 10 ms.
-//   - Each dropped entry is counted. Until the trail ends, an [EventDropped] entry also marks its place.
+//   - The sink receives entries in ID order and is never called concurrently.
+//   - A sink cannot stall a worker: [Trail.Observe] drops an entry rather than wait longer than 10 ms.
+//   - Each dropped entry is counted. Until the trail is closed, an [EventDropped] entry also marks its place.
 type Trail struct {
 	sink   Sink
 	cfg    Config
@@ -34,17 +34,17 @@ type Trail struct {
 
 	appended, failures, rejected atomic.Int64
 
-	flushNow      chan struct{} // Flush uses it to end the wait for a full batch
+	flushNow      chan struct{} // signaled by Flush to stop waiting for a full batch
 	closing       chan struct{} // closed when Close begins
 	closeTimedOut chan struct{} // closed when Close has timed out
-	done          chan struct{} // closed when nothing is appended any more
+	done          chan struct{} // closed when the append loop exits
 	closeOnce     sync.Once
 	timeoutOnce   sync.Once
 
-	logged lastLoggedCounts // only the trail's goroutine uses it
+	logged lastLoggedCounts // accessed only by the trail's goroutine
 }
 
-// New starts a trail. The error names all settings that are wrong.
+// New starts a trail. If the configuration is invalid, the error lists every problem.
 func New(sink Sink, cfg Config) (*Trail, error) { return newTrail(sink, cfg, batchSettings{}) }
 
 func newTrail(sink Sink, cfg Config, times batchSettings) (*Trail, error) {
@@ -64,8 +64,9 @@ func newTrail(sink Sink, cfg Config, times batchSettings) (*Trail, error) {
 	return t, nil
 }
 
-// Observe is the callback for [dedupe.Config.Observe]. It returns at once if the buffer has free space, and otherwise
-// within 10 ms, whatever the sink does. It ignores the context, so a stopping worker's outcomes still get entries.
+// Observe is the callback for [dedupe.Config.Observe]. It returns immediately if the buffer has space, and otherwise
+// within 10 ms, however slow the sink is. It ignores the context so that outcomes are still recorded while a worker
+// shuts down.
 func (t *Trail) Observe(_ context.Context, transition dedupe.Transition) {
 	if !t.cfg.AllEvents && !isRecordedByDefault(transition) {
 		return
@@ -89,7 +90,8 @@ func (t *Trail) Observe(_ context.Context, transition dedupe.Transition) {
 	t.buffer.recordDrop(time.Now(), waited)
 }
 
-// pushWithTimeout waits for free space. Another caller may take the free space first.
+// pushWithTimeout waits up to EnqueueTimeout for buffer space and pushes e. It loops because another caller may take
+// the space first.
 func (t *Trail) pushWithTimeout(e Entry, room <-chan struct{}) (ok, waited bool) {
 	limit := time.NewTimer(t.tuning.EnqueueTimeout)
 	defer limit.Stop()
@@ -107,11 +109,11 @@ func (t *Trail) pushWithTimeout(e Entry, room <-chan struct{}) (ok, waited bool)
 	return false, false
 }
 
-// flushPollInterval is short, because a function on AWS Lambda pays for the time that Flush waits.
+// flushPollInterval is short because AWS Lambda bills for the time spent waiting in Flush.
 const flushPollInterval = 2 * time.Millisecond
 
-// Flush waits until no entry is buffered, or until ctx ends. Its error then says how many are left.
-// Call it before the process is frozen, as on AWS Lambda. The trail stays open.
+// Flush waits until all buffered entries have been appended. If ctx is done first, the error reports how many remain.
+// Call Flush before the process is frozen, as happens on AWS Lambda. The trail stays open.
 func (t *Trail) Flush(ctx context.Context) error {
 	for {
 		left := t.Counts().Waiting
@@ -129,9 +131,9 @@ func (t *Trail) Flush(ctx context.Context) error {
 	}
 }
 
-// Close appends the buffered entries and ends the trail. Later transitions are dropped and counted. Close waits until
-// ctx ends, or for 10 s if ctx has no deadline. Its error then says how many entries were not appended.
-// It is safe to call again.
+// Close appends the buffered entries and shuts down the trail. Later transitions are dropped and counted. Close gives
+// up when ctx is done, or after 10 s if ctx has no deadline, and its error then reports how many entries were not
+// appended. It is safe to call Close more than once.
 //
 // Close the sink yourself afterwards. If Close failed, a sink that ignores its context may still be running.
 func (t *Trail) Close(ctx context.Context) error {
@@ -160,16 +162,16 @@ func (t *Trail) Close(ctx context.Context) error {
 	return err
 }
 
-// Counts are a trail's totals since its start.
+// Counts holds a trail's totals since it was created.
 type Counts struct {
 	Appended int64 // entries that the sink has stored, including markers
-	Dropped  int64 // entries that did not fit, or came after Close
-	Rejected int64 // entries that the sink can never take: see ErrRejected
-	Failures int64 // calls of the sink that failed
+	Dropped  int64 // entries that did not fit in the buffer or arrived after Close
+	Rejected int64 // entries that the sink rejected permanently; see ErrRejected
+	Failures int64 // failed calls to the sink
 	Waiting  int   // entries in the buffer or on their way to the sink
 }
 
-// Counts may be called at any time, also after Close.
+// Counts returns the trail's current totals. It may be called at any time, even after Close.
 func (t *Trail) Counts() Counts {
 	waiting, dropped := t.buffer.pendingAndDroppedCounts()
 	return Counts{
@@ -178,24 +180,26 @@ func (t *Trail) Counts() Counts {
 	}
 }
 
-// Config holds the settings of a [Trail]. A zero field means its default.
+// Config holds the settings of a [Trail]. Fields left at zero use their defaults.
 type Config struct {
-	// BufferSize is how many entries can wait for a slow sink. Raise it if [Trail.Counts] shows dropped entries. Most
-	// entries take less than 1 KiB of memory.
+	// BufferSize is the maximum number of entries to buffer when the sink is slow. Raise it if [Trail.Counts] shows
+	// dropped entries. Most entries take less than 1 KiB of memory.
 	//
 	// The default is 1,024.
 	BufferSize int
-	// IncludeDetails lets the console show raw keys, labels and the texts of handlers' errors. Set it only if the trail
-	// may hold personal data, because it outlives the records. [dedupe.Config].RedactErrors still hides the texts.
+	// IncludeDetails lets the console show raw keys, labels and handler error messages. Set it only if you are allowed
+	// to keep personal data in the trail, which outlives the records. [dedupe.Config].RedactErrors still hides the
+	// error messages.
 	//
 	// The default is false.
 	IncludeDetails bool
-	// AllEvents adds renewals, step starts and skipped duplicates. Set it if you must account for each delivery.
+	// AllEvents also records lease renewals, step starts and skipped duplicates. Set it if you need to account for
+	// every delivery.
 	//
 	// By default the trail has only state changes, operators' decisions and incidents.
 	AllEvents bool
 
-	// Logger gets warnings about dropped entries and a failing sink, at most one a minute.
+	// Logger receives warnings about dropped entries and sink failures, at most once a minute.
 	//
 	// The default is [slog.Default].
 	Logger *slog.Logger
@@ -213,11 +217,11 @@ func (c Config) withDefaults() Config {
 
 // batchSettings holds the batch size and the timeouts for appending. Only tests change them.
 type batchSettings struct {
-	BatchSize              int           // the most entries in one call to the sink
+	BatchSize              int           // maximum number of entries per call to the sink
 	EnqueueTimeout         time.Duration // how long Observe may block while the buffer is full
 	Linger                 time.Duration // how long the first entry of a batch waits for others
-	AppendTimeout          time.Duration // of each call to the sink; no other call starts until that one returns
-	MinBackoff, MaxBackoff time.Duration // after a failed call
+	AppendTimeout          time.Duration // timeout for each sink call; the next call still waits for it to return
+	MinBackoff, MaxBackoff time.Duration // bounds on the retry delay after a failed call
 }
 
 func (s batchSettings) withDefaults() batchSettings {
@@ -228,10 +232,10 @@ func (s batchSettings) withDefaults() batchSettings {
 	}
 }
 
-// logInterval is the shortest time between two log lines about dropped entries or sink failures.
+// logInterval is the minimum time between log lines about dropped entries or sink failures.
 const logInterval = time.Minute
 
-// runAppendLoop is the one goroutine that appends.
+// runAppendLoop moves entries from the buffer to the sink until the trail is closed. It is the only writer.
 func (t *Trail) runAppendLoop() {
 	defer close(t.done)
 	defer t.logFinalProblems()
@@ -257,7 +261,7 @@ func (t *Trail) runAppendLoop() {
 	}
 }
 
-// waitForBatch lets a batch fill for a while.
+// waitForBatch waits until a full batch is buffered, Linger elapses, or the trail is flushed or closed.
 func (t *Trail) waitForBatch() {
 	linger := time.NewTimer(t.tuning.Linger)
 	defer linger.Stop()
@@ -277,11 +281,11 @@ func (t *Trail) waitForBatch() {
 	}
 }
 
-// appendWithRetry appends a batch, however long that takes. An entry that the sink rejects permanently is replaced by
-// an [EventDropped] marker, or it would block all later ones. It returns false if Close has timed out.
+// appendWithRetry appends a batch, retrying until it succeeds. It returns false if Close times out first. An entry that
+// the sink rejects permanently is replaced by an [EventDropped] marker so that it does not block later entries.
 func (t *Trail) appendWithRetry(batch []Entry) bool {
 	size := len(batch)
-	pauses := 0 // since the last success
+	pauses := 0 // backoff delays since the last successful call
 	for len(batch) > 0 {
 		if t.hasCloseTimedOut() {
 			return false
@@ -299,12 +303,12 @@ func (t *Trail) appendWithRetry(batch []Entry) bool {
 		t.logDropsAndFailures(err)
 		switch rejected := errors.Is(err, ErrRejected); {
 		case rejected && len(part) > 1:
-			size = 1 // Find the entry that is at fault.
+			size = 1 // Append one entry at a time to find the rejected one.
 		case rejected && part[0].Event != EventDropped:
 			t.rejected.Add(1)
 			e := part[0]
 			part[0] = Entry{ID: e.ID, Time: e.Time, Event: EventDropped, Dropped: 1, DroppedSince: e.Time}
-		default: // A sink that rejects even the marker is down.
+		default: // The error is transient, or the sink rejects even the marker, so treat the sink as down.
 			if !t.sleep(backoff.ExponentialDelay(t.tuning.MinBackoff, t.tuning.MaxBackoff, pauses)) {
 				return false
 			}
@@ -314,7 +318,8 @@ func (t *Trail) appendWithRetry(batch []Entry) bool {
 	return true
 }
 
-// hasCloseTimedOut reports whether Close has timed out. Appends must then stop, so that its count stays true.
+// hasCloseTimedOut reports whether Close has timed out. If so, appending must stop so that the number of unwritten
+// entries that Close reported remains accurate.
 func (t *Trail) hasCloseTimedOut() bool {
 	select {
 	case <-t.closeTimedOut:
@@ -371,7 +376,7 @@ func (t *Trail) callSink(entries []Entry) error {
 	}
 }
 
-// lastLoggedCounts holds the counts of the last log line.
+// lastLoggedCounts holds the time of the last warning and the totals at that time.
 type lastLoggedCounts struct {
 	at       time.Time
 	dropped  int64
@@ -387,7 +392,7 @@ func (t *Trail) logDropsAndFailures(err error) {
 	}
 }
 
-// logFinalProblems is the final report. It ignores logInterval.
+// logFinalProblems logs any unreported drops and failures at shutdown, regardless of logInterval.
 func (t *Trail) logFinalProblems() {
 	if c := t.Counts(); c.Dropped != t.logged.dropped || c.Failures != t.logged.failures {
 		t.warn(c, nil)
@@ -403,6 +408,6 @@ func (t *Trail) warn(c Counts, err error) {
 		args = append(args, "err", err)
 	}
 	t.logged = lastLoggedCounts{time.Now(), c.Dropped, c.Failures}
-	defer func() { _ = recover() }() // A panicking logger must not end the worker.
+	defer func() { _ = recover() }() // A panicking logger must not crash the worker.
 	t.cfg.Logger.Warn("audit trail falls behind or has gaps", args...)
 }

@@ -17,16 +17,17 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// defaultMaxLatency suits a provider that books a request as it responds.
+// defaultMaxLatency suits a provider that posts each payment as soon as it responds to the request.
 const defaultMaxLatency = time.Hour
 
-// ErrInconclusive means that a comparison could not check all that it was asked to. The error says what to change.
+// ErrInconclusive means that a comparison could not check everything that it was asked to. The error message explains
+// what to change.
 var ErrInconclusive = errors.New("compare: the comparison is inconclusive")
 
 // An inconclusiveError lists what a comparison could not check. It matches [ErrInconclusive].
 type inconclusiveError struct {
 	gaps         []string
-	unclassified bool // One of the gaps asks the caller to classify lines.
+	unclassified bool // whether any gap requires the caller to classify statement lines
 }
 
 func (e *inconclusiveError) Error() string {
@@ -44,111 +45,115 @@ type Scope struct{ Tenant, Operation string }
 
 func (s Scope) contains(k dedupe.Key) bool { return triage.Scope(s).Contains(k) }
 
-// A Statement lists the payments that providers have made, for [Run].
+// A Statement lists the payments that providers have made. It is the input to [Run].
 type Statement struct {
 	Scope // Operation is required. An empty Tenant selects all tenants.
 
-	Lines []StatementLine // of one export or several, which may overlap: see [ReadStatement]
+	Lines []StatementLine // lines from one or more exports, which may overlap; see [ReadStatement]
 
-	// Steps are the steps that these providers perform, and the only ones that can be missing. Set it if the handler
-	// has other steps too. "pay" covers each iteration "pay/<id>".
+	// Steps lists the steps that call the statement's providers. Only these steps can be reported as missing. Set it if
+	// the handler also has other steps. "pay" covers every loop iteration "pay/<id>".
 	//
-	// The default is each step that a line belongs to, or all steps if there is none.
+	// The default is every step that matches a line, or all steps if none does.
 	Steps []string
-	// From and To say that the lines are complete from From until before To. Only a step in that period can be missing.
-	// Without both, Run guesses a period from the lines' records, and returns [ErrInconclusive].
+	// From (inclusive) and To (exclusive) bound the period for which Lines is complete. Only steps in that period can
+	// be reported as missing. If either is zero, Run estimates the period from the matched records and returns
+	// [ErrInconclusive].
 	From, To time.Time
-	// MaxLatency is how long a request can take to show in a statement. Raise it if the provider books in batches, or
-	// recent payments are reported as missing.
+	// MaxLatency is how long a request can take to appear in a statement. Raise it if the provider posts payments in
+	// batches; otherwise recent payments will be reported as missing.
 	//
 	// The default is one hour.
 	MaxLatency time.Duration
 
-	// ScanRate is the most records to read in a second. Raise it if a database or a provisioned table has capacity to
-	// spare.
+	// ScanRate is the maximum number of records to read per second. Raise it if your database or provisioned table has
+	// capacity to spare.
 	//
-	// The default is 5,000, or more on on-demand DynamoDB.
+	// The default is 5,000, or higher for an on-demand DynamoDB table.
 	ScanRate float64
 	// Progress, if set, is called before the scan, and after each page or error, on the goroutine that called Run.
 	Progress func(ScanProgress)
 }
 
-// ScanProgress says how far a scan has come. The estimates are 0 if the table's size is unknown or was too low.
+// ScanProgress describes the progress of a scan. The estimates are 0 if the table's size is unknown or turns out to
+// have been underestimated.
 type ScanProgress struct {
-	Scanned       int64         // records of all operations
-	Total         int64         // an estimate
-	TimeLeft      time.Duration // an estimate
-	ReadUnitsLeft float64       // an estimate, on DynamoDB
-	Err           error         // The scan goes on despite this error.
+	Scanned       int64         // records scanned so far, across all operations
+	Total         int64         // estimated number of records in the table
+	TimeLeft      time.Duration // estimated time remaining
+	ReadUnitsLeft float64       // estimated read units still needed; DynamoDB only
+	Err           error         // a nonfatal error; the scan continues
 }
 
-// A DiscrepancyKind says how a statement and the records differ.
+// A DiscrepancyKind describes how a statement and the records differ.
 type DiscrepancyKind string
 
-// The kinds of discrepancy, the most serious first.
+// The kinds of discrepancy, from most to least serious.
 const (
-	// Duplicate: The step was booked more than once, or under another id than its record has.
+	// Duplicate means that the step was paid more than once, or under a different ID than the one in its record.
 	Duplicate  DiscrepancyKind = "duplicate"
-	Unexpected DiscrepancyKind = "unexpected" // The step was booked, but its record says that it had no side effect.
+	Unexpected DiscrepancyKind = "unexpected" // The step was paid, but its record shows no side effect.
 	Returned   DiscrepancyKind = "returned"   // The statement shows the step's payment as declined or returned.
-	Missing    DiscrepancyKind = "missing"    // The record says that the step took effect, but no line has it.
-	NoRecord   DiscrepancyKind = "no_record"  // No record has the line's key or id.
-	// Unreadable: The record is corrupt or newer, so it was not compared. Key may be zero.
+	Missing    DiscrepancyKind = "missing"    // The step is recorded as completed but matches no line.
+	NoRecord   DiscrepancyKind = "no_record"  // No record matches the line's key or ID.
+	// Unreadable means that the record was not compared because it is corrupt or has a newer schema. Key may be zero.
 	Unreadable DiscrepancyKind = "unreadable"
 )
 
-// A Discrepancy is one step, or one line, that an operator must look at.
+// A Discrepancy is a step or statement line that an operator must investigate.
 type Discrepancy struct {
 	Kind  DiscrepancyKind
 	Key   dedupe.Key // zero for NoRecord
 	Step  string
-	Lines []StatementLine // one for each booking; for Returned, the declines and returns
+	Lines []StatementLine // one line per payment; for Returned, the declined and returned lines
 
-	// RecordedID is the id that the step has returned. Show it only to an operator who may see the operation's result.
+	// RecordedID is the ID that the step returned. Show it only to operators who may see the operation's result.
 	RecordedID string
 }
 
 // A Comparison is the result of [Run].
 type Comparison struct {
-	Discrepancies []Discrepancy // by kind, and then by key
+	Discrepancies []Discrepancy // sorted by kind, then by key
 
-	Matched int // steps that were booked once, as their records say
-	// Unresolved are the steps that were booked once, and are still running or unknown. They have no Kind. Never allow
-	// their retry: the statement shows that they have paid already.
+	Matched int // number of steps that were paid exactly once, in agreement with their records
+	// Unresolved lists the steps that were paid once but are still recorded as running or unknown. Their Kind is empty.
+	// Never allow them to be retried: the statement shows that the payment was already made.
 	Unresolved []Discrepancy
 
 	// OutOfScope counts the lines that belong to another operation or tenant. They are not compared.
 	OutOfScope map[Scope]int
-	// UnrelatedLines are the lines with neither a downstream key nor a known id, such as fees and payments by hand.
-	// If their file has no references, or most of its payments lack their keys, such lines are discrepancies instead.
+	// UnrelatedLines are the lines with neither a downstream key nor a known ID, such as fees and manual payments. If a
+	// file has no references, or most of its payments have no key, such lines are reported as discrepancies instead.
 	UnrelatedLines []StatementLine
-	// RepeatedLines counts the lines that have the id of an earlier line of their step. They count as the same booking.
+	// RepeatedLines counts the lines that repeat the ID of an earlier line for the same step. Such lines are treated as
+	// the same payment.
 	RepeatedLines int
 
-	// Steps, From and To say where missing payments were looked for: in these steps, if they began and ended in this
-	// period. No Steps means all steps. The period is shorter than the statement's, whose boundaries are uncertain. The
-	// times are zero if nothing is left of it.
+	// Steps, From and To describe what was checked for missing payments: the listed steps (all steps if Steps is empty)
+	// that began and ended between From and To. This period is narrower than the statement's, because a payment near a
+	// boundary may be in an adjacent statement. Both times are zero if the narrowed period is empty.
 	Steps    []string
 	From, To time.Time
-	// Unchecked counts the steps that took effect and have no line, but are too recent to be called missing.
-	// If nothing is left of the period, it counts the older ones too.
+	// Unchecked counts the steps that took effect and have no statement line but are too recent to be reported as
+	// missing. If the narrowed period is empty, it includes older steps too.
 	Unchecked int
 
-	Scanned  int // records of all operations
+	Scanned  int // records scanned, across all operations
 	InScope  int // records in the scope
-	Imported int // those of InScope that an operator has imported. They lack steps, so lines of loops are NoRecord.
+	Imported int // imported records in the scope; they have no steps, so lines for loop steps count as NoRecord
 }
 
-// Run checks a provider's statement against the records, and changes nothing. It matches each line to a step by its
-// downstream key, or else by the provider's id. Get the statement first, so that no line is newer than its record.
+// Run checks a provider's statement against the records without modifying them. It matches each line to a step by its
+// downstream key or, failing that, by the provider's ID. Export the statement before calling Run, so that no line is
+// newer than its record.
 //
-// Statement and records agree only if there is no error and no discrepancy. If Run could check too little, it
-// returns [ErrInconclusive] with the discrepancies that it has found, and the error says what to change. For example,
-// the statement may lack a period, or a line's [LineStatus]. See docs/reconciliation.md.
+// The statement agrees with the records only if Run returns no error and no discrepancies. If the check was incomplete,
+// for example because the statement has no period or a line has no [LineStatus], Run returns the discrepancies that it
+// did find and an [ErrInconclusive] error that explains what to change. See docs/reconciliation.md.
 //
-// Run scans the whole store once. On DynamoDB that costs half a read unit for each 4 KiB. Once the scan has begun,
-// it retries errors for ten minutes. Memory grows with the lines and the discrepancies, and a large table also needs
-// space in [os.TempDir].
+// Run scans the whole store once. On DynamoDB that costs half a read unit for each 4 KiB. Once the scan has begun, it
+// retries errors for ten minutes. Memory use grows with the number of lines and discrepancies, and a large table also
+// needs space in [os.TempDir].
 func Run(ctx context.Context, client *dedupe.Client, s Statement) (Comparison, error) {
 	if err := s.validate(); err != nil {
 		return Comparison{}, err
@@ -169,7 +174,7 @@ func Run(ctx context.Context, client *dedupe.Client, s Statement) (Comparison, e
 		return nil
 	})
 	if err != nil {
-		return Comparison{}, err // After half a scan, good lines would seem to have no record.
+		return Comparison{}, err // A partial result would report valid lines as having no record.
 	}
 	return run.finish(ctx)
 }

@@ -32,7 +32,7 @@ func checkRefunds(ctx context.Context, deduper *dedupe.Client, export io.Reader,
 	return err
 }
 
-// A client that retries by itself has paid a refund twice. The nightly check notices.
+// A nightly check detects a refund that was paid twice because the provider's client retried the request on its own.
 func ExampleRun() {
 	ctx, key := context.Background(), dedupe.Key{Operation: "refund", ID: "order-17"}
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})

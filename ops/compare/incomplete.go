@@ -10,26 +10,28 @@ import (
 )
 
 // Run matches the lines of a provider's statement to steps by the idempotency key that each step sent. Some records no
-// longer show all their steps and keys: failures and retries drop steps, and an imported record never had any. Their
-// payments would seem to have no record.
+// longer show all their steps and keys: failures and retries drop steps, and an imported record never had any. Without
+// special handling, their payments would appear to have no record.
 //
-// A step's key is derived from the operation's key, the step's name, and counters that rise when the key is rotated
-// (keyEpochAndGeneration). So this file derives the likely keys again, and looks for them in the statement.
+// A step's key is derived from the operation's key, the step's name, and counters that are incremented when the key is
+// rotated (keyEpochAndGeneration). The code in this file recomputes the likely keys and searches the statement for
+// them.
 
-// A partialHistoryRecord may have had steps or keys that it no longer shows. Its lines are searched for after the scan.
+// A partialHistoryRecord is a record that may no longer list all the steps or keys that it used. Its statement lines
+// are matched after the scan.
 type partialHistoryRecord struct {
 	key                  store.Key
 	maxCounters          keyEpochAndGeneration
-	expectedIfUnrecorded expectedStepOutcome       // whether a step that it does not show may have paid
-	effects              []*stepWithStatementLines // of its recorded steps
+	expectedIfUnrecorded expectedStepOutcome       // expected outcome of any step that the record does not list
+	effects              []*stepWithStatementLines // the record's steps and their matching lines
 }
 
 func (r *partialHistoryRecord) hasLines() bool {
 	return slices.ContainsFunc(r.effects, func(e *stepWithStatementLines) bool { return len(e.lines) > 0 })
 }
 
-// A diskSpilledRecord is a partialHistoryRecord that has matched no line, in the form for a temporary file. Each failed
-// or imported operation in the table leaves one, so they may not fit in memory.
+// A diskSpilledRecord is the on-disk form of a partialHistoryRecord that has not matched any line. Every failed or
+// imported operation in the table can produce one, so they may not all fit in memory.
 type diskSpilledRecord struct {
 	Key                  store.Key
 	Generation, KeyEpoch int
@@ -75,12 +77,13 @@ func (s diskSpilledRecord) toPartialHistoryRecord() *partialHistoryRecord {
 	return v
 }
 
-// matchPartialHistoryRecords looks for the lines of all incomplete records, and then passes their steps on to be
-// compared. Deriving keys is costly, so it tries a further range of counters only while a line with a key is unmatched.
-// It never stops within a range, because a matched line may also carry the key of a later record.
+// matchPartialHistoryRecords finds the statement lines for every partialHistoryRecord and then submits its steps for
+// comparison. Deriving keys is expensive, so it moves on to the next range of counters only if some line with a key is
+// still unmatched. It never stops partway through a range, because a line that is already matched may also contain the
+// key of a later record.
 func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) error {
 	names := slices.Sorted(maps.Keys(c.stepNames))
-	moved := map[int]bool{} // from c.spooledRecords to c.incomplete
+	moved := map[int]bool{} // indexes of the records moved from c.spooledRecords to c.incomplete
 	for _, keys := range keySearchRanges() {
 		if c.index.unmatchedKeyLines == 0 {
 			break
@@ -115,8 +118,8 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 	return nil
 }
 
-// matchLinesByGuessedKeys tries the keys that a record does not show: those for the step names that other records have,
-// and those with higher counters, because restoring a backup may have set the record's counters back.
+// matchLinesByGuessedKeys searches for keys that a record may have used but does not list. It tries step names seen in
+// other records, and also higher counter values, because restoring a backup may have rolled back the record's counters.
 func (c *statementComparer) matchLinesByGuessedKeys(v *partialHistoryRecord, names []string, keys keySearchRange) {
 	for _, e := range v.effects {
 		e.lines = append(e.lines, c.index.matchKeys(v.key, e.step, v.maxCounters, keys)...)
@@ -126,8 +129,8 @@ func (c *statementComparer) matchLinesByGuessedKeys(v *partialHistoryRecord, nam
 			continue
 		}
 		if lines := c.index.matchKeys(v.key, step, v.maxCounters, keys); len(lines) > 0 {
-			// No payment id is stored, so each paid line under this key counts as this step's own. If it also mentions
-			// another step's key, it is then not taken for a second payment of that step.
+			// No payment ID was stored, so attribute every paid line with this key to this step. That keeps a line that
+			// also mentions another step's key from being mistaken for a duplicate payment of that step.
 			c.index.markLinesOfRecordedPayment(lines, "")
 			v.effects = append(v.effects,
 				&stepWithStatementLines{key: v.key, step: step, expected: v.expectedIfUnrecorded, lines: lines})

@@ -12,18 +12,19 @@ import (
 // statement has no line for it.
 
 // A stepMissingFromStatement is a candidate for a [Missing] discrepancy. A step from another day, or one that calls
-// another provider, rightly has no line. Unless the caller has named the statement's period and steps, they are
-// inferred from the lines that match, so candidates must wait for the end of the table scan. Their fields are packed to
-// save space, because a day's statement can leave a month of records unmatched.
+// another provider, is not expected to have a line. Unless the caller specifies the statement's period and steps, they
+// are inferred from the matching lines, so candidates cannot be evaluated until the scan ends. The fields are packed to
+// save space, because a one-day statement can leave a month of records unmatched.
 type stepMissingFromStatement struct {
 	StartedAt, EndedAt int64  // in Unix milliseconds
-	PackedFields       string // tenant, key, step and id
+	PackedFields       string // tenant, key, step name and provider ID
 }
 
 // fieldSeparator separates the parts of PackedFields. Only the last part can contain it.
 const fieldSeparator = "\x00"
 
-// addStepMissingFromStatement keeps a step without a line, unless the statement's own settings say that it needs none.
+// addStepMissingFromStatement saves a completed step that has no line as a possible missing payment, unless it falls
+// outside the statement's steps or period.
 func (c *statementComparer) addStepMissingFromStatement(e *stepWithStatementLines) {
 	otherStep := len(c.Steps) > 0 && !includesStep(c.Steps, e.step)
 	laterPeriod := !c.To.IsZero() && e.endedAt.After(c.To)
@@ -48,9 +49,9 @@ func (c *statementComparer) reportMissingPayments() {
 		parts := strings.SplitN(u.PackedFields, fieldSeparator, 4)
 		key := store.Key{Tenant: parts[0], Operation: c.Operation, ID: parts[1]}
 		e := stepWithStatementLines{key: key, step: parts[2], providerID: parts[3]}
-		// If the caller named no Steps, and other step names have lines (bookedSteps) but this one has none, it may
-		// call another provider. skippedSteps then makes the comparison inconclusive, and its payments are not called
-		// missing.
+		// If Steps is empty and the statement has lines for other step names (bookedSteps) but none for this one, the
+		// step may call a different provider. Instead of reporting its payments as missing, add it to skippedSteps,
+		// which makes the comparison inconclusive.
 		expected := len(c.Steps) > 0 || len(c.bookedSteps) == 0 || c.bookedSteps[baseStepName(e.step)]
 		switch {
 		case !expected:

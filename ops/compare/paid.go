@@ -7,7 +7,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// This file helps after records were lost, for example in a restore from a backup. It works out from the providers'
+// This file supports recovery from lost records, for example after restoring a backup. It works out from the providers'
 // statements which operations were paid, so that an operator can import those as completed before a redelivery pays
 // them again. That is possible because each step derives its idempotency key from the operation's key and its own name.
 // A step is booked if a statement has a payment with that key.
@@ -15,7 +15,7 @@ import (
 // A RequestedOperation is an operation that a producer has asked for.
 type RequestedOperation struct {
 	Key   dedupe.Key
-	Steps []string // every step of a successful run; a loop's steps by their whole names, as in "pay/line-7"
+	Steps []string // every step of a successful run; list loop iterations by full name, such as "pay/line-7"
 
 	// Compensations are the steps that run only after a decline, such as the release of a hold.
 	Compensations []string
@@ -29,48 +29,52 @@ func (o RequestedOperation) isCompensation(step string) bool {
 	return slices.Contains(o.Compensations, step)
 }
 
-// PaymentReport groups the requested operations by what the providers have booked.
+// PaymentReport groups the requested operations by which of their steps are booked, that is, shown as paid in the
+// providers' statements.
 type PaymentReport struct {
 	Paid    []dedupe.Key       // Every step was booked, so these are safe to import.
-	Partial []PartialOperation // An import would skip their other steps, and a new run would repeat the booked ones.
+	Partial []PartialOperation // Importing would skip the unbooked steps; rerunning would repeat the booked ones.
 	Unpaid  []dedupe.Key       // No step was booked, or the statement is outdated. Ask the provider about these.
 
-	// Compensated operations have a booked compensation. Their other steps must never run: a hold, say, is gone.
+	// Compensated lists the operations for which a compensation was booked. Their other steps must never run because,
+	// for example, the hold that they rely on has been released.
 	Compensated []PartialOperation
 
-	// Discrepancies are the steps that were booked twice, as [Duplicate], and the lines that belong to no operation, as
-	// [NoRecord]. Explain each NoRecord before you trust Unpaid: the operation may lack a step, or have a misspelled
-	// key. An operation with a [Returned] step is in none of the lists above.
+	// Discrepancies lists the steps that were paid twice ([Duplicate]) and the lines that match no operation
+	// ([NoRecord]). Account for every NoRecord line before you trust Unpaid, because a requested operation may be
+	// missing a step or have a misspelled key. An operation with a [Returned] step appears in none of the lists above.
 	Discrepancies  []Discrepancy
-	UnrelatedLines []StatementLine // lines without a step's key, such as payments by hand; see [Comparison]
+	UnrelatedLines []StatementLine // lines without a step's key, such as manual payments; see [Comparison]
 }
 
-// A PartialOperation has some of its steps in the statements. BookedSteps is empty if a step's key is only mentioned,
-// for example in a fee. That proves no payment, but makes it unsafe to call the operation unpaid.
+// A PartialOperation is an operation for which only some steps appear in the statements. BookedSteps is empty if the
+// statements merely mention a step's key, for example in a fee. A mention does not prove payment, but it makes it
+// unsafe to treat the operation as unpaid.
 type PartialOperation struct {
 	Key                        dedupe.Key
 	BookedSteps, UnbookedSteps []string
 }
 
-// FindPaid says which operations the lines have paid, after their records were lost. It derives the steps' keys from
-// ops alone, and reads no store. Give it each key once, and the lines of all providers.
-// It returns only [ErrInconclusive] if a line that may concern an operation has no [LineStatus].
+// FindPaid uses statement lines to determine which operations were paid when their records have been lost. It derives
+// the steps' keys from ops alone and does not read the store. Pass each key only once, and include the lines from all
+// providers. If a line that may relate to an operation has no [LineStatus], FindPaid returns an empty report and
+// [ErrInconclusive].
 func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, error) {
-	booked := make([][][]lineKeyMatch, len(ops)) // the lines of each step of each operation
+	booked := make([][][]lineKeyMatch, len(ops)) // matching lines, indexed by operation and step
 	for i, op := range ops {
 		if slices.ContainsFunc(op.Steps, op.isCompensation) {
 			return PaymentReport{}, fmt.Errorf("compare: the operation %v has a step that is a compensation too",
 				op.Key)
 		}
-		// With no step to find, the operation would be reported as paid.
+		// An operation with no steps would always be reported as paid.
 		if len(op.Steps) == 0 {
 			return PaymentReport{}, fmt.Errorf("compare: the operation %v has no steps; name them all", op.Key)
 		}
 		booked[i] = make([][]lineKeyMatch, len(op.allSteps()))
 	}
 	idx := newStatementIndex(lines)
-	// A step's key also depends on counters that some retries raise, and those were lost with the record. So try the
-	// likeliest values first, and others only while a line with a key is unmatched.
+	// A step's key also depends on counters that some retries increment. Those were lost with the record, so try the
+	// most likely values first, and continue only while some line with a key is still unmatched.
 	for _, search := range keySearchRanges() {
 		if idx.unmatchedKeyLines == 0 {
 			break
@@ -106,8 +110,8 @@ func (p *PaymentReport) classifyOperation(op RequestedOperation, booked [][]line
 		}
 		lines := directlyMatchedLines(booked[j])
 		mentioned = mentioned || len(lines) == 0 && len(booked[j]) > 0
-		// Without a record, nothing shows that the step was retried. So a declined line beside a payment cannot be
-		// dismissed as an earlier try with the same key: it may have reversed that payment.
+		// Without a record there is no evidence that the step was retried, so a declined line with the same key as a
+		// payment cannot be dismissed as an earlier attempt. It may be a reversal of that payment.
 		o := idx.summarizePayments(slices.Concat(lines, idx.linesReferencingPayments(lines)), false)
 		if len(o.paid) > 1 {
 			p.Discrepancies = append(p.Discrepancies,
@@ -125,7 +129,7 @@ func (p *PaymentReport) classifyOperation(op RequestedOperation, booked [][]line
 		}
 	}
 	switch {
-	case returned: // Only the provider knows whether any money has stayed.
+	case returned: // Only the provider knows whether all of the money was returned.
 	case slices.ContainsFunc(partial.BookedSteps, op.isCompensation):
 		p.Compensated = append(p.Compensated, partial)
 	case len(partial.UnbookedSteps) == 0:

@@ -8,23 +8,23 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
 )
 
-// This file handles the edges of the period that a provider's statement covers, for Run. A provider books a request up
-// to MaxLatency late, and the attempts of one step can span days. So a payment near an edge may be in a neighboring
-// statement, where this comparison cannot see it.
+// This file handles the boundaries of the period that a statement covers. A provider can take up to MaxLatency to post
+// a payment, and the attempts of one step can span days, so a payment near a boundary may be in an adjacent statement
+// that this comparison cannot see.
 //
-// The code assumes that a comparison runs every night, over a period of the same length that moves on by a day. It
-// reports as problems the steps that no such run can check, and that makes the comparison inconclusive.
+// The code assumes that a comparison runs every night over a fixed-length window that advances by one day. Steps that
+// none of these runs can check are reported as problems, which makes the comparison inconclusive.
 
-// oneDay is the time between two comparisons.
+// oneDay is the assumed interval between comparisons.
 const oneDay = 24 * time.Hour
 
-// coveredPeriod returns the period whose requests must all be in the statement, by the workers' clocks.
-// It narrows the user's c.From and c.To, and is reported as c.result.From and To. A bound that the user left out is
-// estimated from the steps that match a line of the statement. Both times are zero if no period is left.
+// coveredPeriod returns the period, according to the workers' clocks, for which every request must appear in the
+// statement. It is c.From to c.To, narrowed to allow for latency and clock skew, and is reported in c.result. A bound
+// that the caller omitted is estimated from the matched steps. Both times are zero if the resulting period is empty.
 func (c *statementComparer) coveredPeriod() (from, to time.Time) {
 	from, to = c.From, c.To
 	if from.IsZero() && !c.earliestEnd.IsZero() {
-		from = c.earliestEnd.Add(c.MaxLatency) // The first line may be the late booking of an earlier period's request.
+		from = c.earliestEnd.Add(c.MaxLatency) // The first line may be a delayed payment from an earlier period.
 	}
 	if to.IsZero() {
 		to = c.latestStart
@@ -43,8 +43,8 @@ func (c *statementComparer) coveredPeriod() (from, to time.Time) {
 	return from, to
 }
 
-// uncoveredPeriodProblems says why the period is unfit to find missing payments, if it is. A step that is too recent to
-// check is acceptable only if tomorrow's period will still reach back to it.
+// uncoveredPeriodProblems returns the reason, if any, why the period is unsuitable for finding missing payments. A step
+// that is too recent to check is acceptable only if tomorrow's period will still include it.
 func (c *statementComparer) uncoveredPeriodProblems() []string {
 	checked := c.result.To.Sub(c.result.From)
 	switch {
@@ -65,24 +65,24 @@ func (c *statementComparer) uncoveredPeriodProblems() []string {
 	return nil
 }
 
-// periodBoundaryPayments collects the payments whose steps reach back before the period.
-// An earlier statement may have paid them too.
+// periodBoundaryPayments collects the payments whose steps began before the period. An earlier statement may also
+// contain payments for those steps.
 type periodBoundaryPayments struct {
-	possibleDuplicates []string  // the places of payments that may be second ones
-	unbookedRecords    []string  // the records whose completed step has no line, and fits into no night's period
-	beforePeriod       []string  // the places of recorded payments that belong into an earlier statement
-	anyInPeriod        bool      // Some payment belongs into this period.
-	suggestedFrom      time.Time // A statement from then on has all attempts of possibleDuplicates and unbookedRecords.
+	possibleDuplicates []string  // locations of payments that may duplicate one in an earlier statement
+	unbookedRecords    []string  // records with a completed step that has no line and that no nightly run covers
+	beforePeriod       []string  // locations of recorded payments that belong in an earlier statement
+	anyInPeriod        bool      // whether any payment belongs in this period
+	suggestedFrom      time.Time // start time that would cover all attempts of possibleDuplicates and unbookedRecords
 }
 
-// endedBeforePeriod reports whether all requests of a step should have been booked before the period.
+// endedBeforePeriod reports whether all of a step's requests should have been posted before the period began.
 func (c *statementComparer) endedBeforePeriod(e *stepWithStatementLines) bool {
 	return !e.endedAt.IsZero() && e.endedAt.Add(c.MaxLatency+c.maxClockSkew).Before(c.From)
 }
 
-// straddlesStatementPeriods reports whether no nightly comparison sees all attempts of a step: it began before this
-// period, and was not yet over in the last period that included its beginning. If it paid twice, each comparison might
-// see just one payment.
+// straddlesStatementPeriods reports whether a step's attempts are too far apart for any one nightly comparison to see
+// them all: the step began before this period and had not finished by the end of the last period that included its
+// start. If it paid twice, each comparison might see only one of the payments.
 func (c *statementComparer) straddlesStatementPeriods(e *stepWithStatementLines) bool {
 	if !e.firstAttemptAt.Before(c.From) || c.To.IsZero() {
 		return false
@@ -91,17 +91,17 @@ func (c *statementComparer) straddlesStatementPeriods(e *stepWithStatementLines)
 	return e.endedAt.Add(c.MaxLatency).After(c.To.Add(-back))
 }
 
-// checkPaymentAtPeriodStart takes a step's only payment in this statement, and notes whether an earlier statement may
-// have a payment for that step too.
+// checkPaymentAtPeriodStart records whether an earlier statement may also contain a payment for step e, whose only
+// payment in this statement is paid.
 func (c *statementComparer) checkPaymentAtPeriodStart(e *stepWithStatementLines, paid StatementLine) {
 	old := c.endedBeforePeriod(e)
 	switch {
-	// An old step's payment can appear again, such as when it settles. With both ids, compareStep can tell that from a
-	// second payment.
+	// An old step's payment can appear again, for example when it settles. If both the line and the record have an ID,
+	// compareStep can distinguish this from a duplicate payment.
 	case old && paid.hasProviderID() && e.providerID != "":
 		c.boundary.beforePeriod = append(c.boundary.beforePeriod, paid.location())
-	// The step should have been booked before this period, or its retries span periods. An earlier statement may then
-	// hold a first payment.
+	// The step should have been booked before this period, or its retries span periods. In either case, an earlier
+	// statement may already contain a payment for it.
 	case old, e.retried && c.straddlesStatementPeriods(e):
 		c.boundary.possibleDuplicates = append(c.boundary.possibleDuplicates, paid.location())
 		c.boundary.suggestedFrom = optionaltime.Earliest(c.boundary.suggestedFrom, e.firstAttemptAt)
@@ -109,8 +109,8 @@ func (c *statementComparer) checkPaymentAtPeriodStart(e *stepWithStatementLines,
 	c.boundary.anyInPeriod = c.boundary.anyInPeriod || !old
 }
 
-// checkMissingAtPeriodStart takes a completed step that began before the period and has no line (row of the statement).
-// If no nightly comparison sees the whole step, none would report its payment as missing, so it notes a problem.
+// checkMissingAtPeriodStart handles a completed step that began before the period and has no statement line. It records
+// a problem if no nightly comparison covers the whole step, because a missing payment would then go unreported.
 func (c *statementComparer) checkMissingAtPeriodStart(e *stepWithStatementLines) {
 	due := e.endedAt.Add(c.MaxLatency).Before(c.To)
 	if due && e.endedAt.After(c.From) && c.straddlesStatementPeriods(e) {

@@ -8,33 +8,33 @@ import (
 	"unicode"
 )
 
-// This file finds keys and ids in the free text of a provider's statement, so that its lines can be matched to records.
-// A downstream key is the idempotency key that the provider was given, in the form of a version 4 UUID. An id is the
-// provider's own name for a payment. Banks truncate and reformat both, so they are compared as normalized tokens.
+// This file finds keys and IDs in the free text of a provider's statement, so that its lines can be matched to records.
+// A downstream key is the idempotency key that the provider was given, in the form of a version 4 UUID. An ID is the
+// provider's own identifier for a payment. Banks truncate and reformat both, so they are compared as normalized tokens.
 
 const (
-	// keyPrefixDigits is how many digits of a key are compared. They hold 60 random bits, so a million lines and
-	// a million steps meet by chance in about one of a million comparisons.
+	// keyPrefixDigits is the number of leading hex digits of a key that are compared. They contain 60 random bits, so
+	// comparing a million lines with a million steps produces a false match in about one run in a million.
 	keyPrefixDigits = 16
-	// A number with fewer digits than minIDDigits may be an amount or a postcode.
+	// minIDDigits is the minimum length of a numeric ID. A shorter number may be an amount or a postal code.
 	minIDDigits = 7
 
 	decimalDigits = "0123456789"
 	cellSeparator = "\x00"
 )
 
-// A searchToken is the beginning of a downstream key, or the digest of an id.
+// A searchToken is the prefix of a downstream key or the hash of an ID.
 type searchToken [keyPrefixDigits / 2]byte
 
 // extractKeyTokens returns each run of 16 hex digits that can begin a version 4 UUID. It skips hyphens and spaces,
 // because banks drop the former and add the latter.
 //
-// Any row of numbers can have such a run by chance. likely reports that a run looks so much like a real key that its
-// line should be reported if no record matches it.
+// Any numeric text can contain such a run by chance. likely is true if a run resembles a real key so closely that its
+// line should be reported when no record matches it.
 func extractKeyTokens(text string) (keys []searchToken, likely bool) {
 	const (
 		version, variant = 12, 16 // positions of the digits that RFC 9562 fixes
-		// Lengths in digits. With fewer than shortKey, the key was cut off, and its variant digit is not trusted.
+		// Key lengths, in hex digits. A key shorter than shortKey is truncated, so its variant digit is not trusted.
 		shortKey, wholeKey = 20, 32
 	)
 	digits := make([]byte, 0, 2*wholeKey)
@@ -52,14 +52,14 @@ func extractKeyTokens(text string) (keys []searchToken, likely bool) {
 			startsWord := i == 0 || offsets[i-1] < offsets[i]-1
 			longEnough := i+shortKey <= len(digits)
 			hasVariant := longEnough && strings.IndexByte("89abAB", digits[i+variant]) >= 0
-			// At the start of a word, forgive a wrong variant: the key may be cut off, and followed by a date.
+			// Tolerate a wrong variant digit at the start of a word, where a truncated key may be followed by a date.
 			if digits[i+version] != '4' || longEnough && !hasVariant && !startsWord {
 				continue
 			}
 			var key searchToken
-			_, _ = hex.Decode(key[:], digits[i:i+keyPrefixDigits]) // They are all hexadecimal.
+			_, _ = hex.Decode(key[:], digits[i:i+keyPrefixDigits]) // cannot fail: digits contains only hex digits
 			keys = append(keys, key)
-			// A partial key in the middle of a word is too often chance to count as likely.
+			// A partial key in the middle of a word is often a coincidence, so it does not count as likely.
 			if startsWord || i+wholeKey <= len(digits) {
 				looksRandom := hasVariant && looksLikeRandomHex(digits[i:min(i+wholeKey, len(digits))])
 				looksTruncated := !longEnough && looksLikeRandomHex(digits[i:])
@@ -87,13 +87,14 @@ func haveCommonKey(a, b string) bool {
 	return slices.ContainsFunc(inA, func(key searchToken) bool { return slices.Contains(inB, key) })
 }
 
-// hasUUIDHyphens reports whether key is grouped 8-4-4, and no decimal digit prolongs the third group.
+// hasUUIDHyphens reports whether key starts with hyphenated groups of 8-4-4 characters, with no decimal digit directly
+// after the third group.
 func hasUUIDHyphens(key string) bool {
 	return key[8] == '-' && key[13] == '-' && (len(key) <= 18 || !isNumber(key[18:19]))
 }
 
-// looksLikeRandomHex tells a key from a number by counting its letters. It is true of 99 in 100 truncated keys. It is
-// false of dates and amounts, even behind an IBAN's country code.
+// looksLikeRandomHex distinguishes a key from a decimal number by counting letters. It returns true for 99% of
+// truncated keys, and false for dates and amounts, even when they follow an IBAN country code.
 func looksLikeRandomHex(digits []byte) bool {
 	const maxInNumbers = 2
 	letters := 0
@@ -116,8 +117,8 @@ func searchTokenOfID(id string) searchToken {
 	return searchToken(sum[:len(searchToken{})])
 }
 
-// normalizeID undoes what exports do to an id. Some write it in upper case, Wise puts a word such as TRANSFER- before
-// a number, and a spreadsheet drops a number's first zeros.
+// normalizeID undoes the ways in which exports reformat an ID: some convert it to uppercase, Wise adds a prefix such as
+// TRANSFER- to numeric IDs, and spreadsheets drop leading zeros.
 func normalizeID(id string) string {
 	id = trimSpreadsheetMarks(id)
 	word, rest, _ := strings.Cut(id, "-")
@@ -130,8 +131,8 @@ func normalizeID(id string) string {
 	return strings.ToLower(id)
 }
 
-// trimSpreadsheetMarks removes what exports add to keep a spreadsheet from rounding an id: a backtick (WeChat Pay), an
-// apostrophe, a tab, or a formula such as ="123".
+// trimSpreadsheetMarks removes the characters that exports add to keep a spreadsheet from rounding an ID: a backtick
+// (WeChat Pay), an apostrophe, a tab, or a formula such as ="123".
 func trimSpreadsheetMarks(cell string) string {
 	if quoted, ok := strings.CutPrefix(cell, `="`); ok {
 		cell = strings.TrimSuffix(quoted, `"`)
@@ -141,8 +142,8 @@ func trimSpreadsheetMarks(cell string) string {
 
 func isNumber(text string) bool { return text != "" && strings.Trim(text, decimalDigits) == "" }
 
-// extractIDTokens returns the cells and words of a row that may be ids.
-// A return often names its payment in a description.
+// extractIDTokens returns a token for each cell or word in a row that could be an ID. Words are included because the
+// line for a returned payment often mentions the original payment's ID in its description.
 func extractIDTokens(text string) (ids []searchToken) {
 	words := strings.Split(text, cellSeparator)
 	for _, joiners := range []string{"_", "_-"} {
@@ -162,7 +163,7 @@ func extractIDTokens(text string) (ids []searchToken) {
 	return ids
 }
 
-// mentionsID reports whether the line has the id, in any cell.
+// mentionsID reports whether any cell of the line contains id.
 func (l StatementLine) mentionsID(id string) bool {
 	return id != "" && (normalizeID(l.ID) == normalizeID(id) ||
 		slices.Contains(extractIDTokens(l.searchText()), searchTokenOfID(id)))
@@ -175,13 +176,14 @@ func (l StatementLine) searchText() string {
 	return *l.text
 }
 
-// hasProviderID is false if the line's id is only our own key, because a second booking would have that id too.
+// hasProviderID reports whether the line has an ID assigned by the provider. An ID that merely repeats our own key does
+// not count, because a duplicate payment would have the same ID.
 func (l StatementLine) hasProviderID() bool {
-	// A long number can pass for a key by chance, but is an id even if the reference repeats it.
+	// A long number can look like a key by chance, so treat it as an ID even if the reference repeats it.
 	return isNumber(l.ID) || l.ID != "" && !haveCommonKey(l.ID, l.Reference)
 }
 
-// idEquals is false of an empty id.
+// idEquals reports whether the line's ID equals id after normalization. An empty id never matches.
 func (l StatementLine) idEquals(id string) bool {
 	return id != "" && normalizeID(l.ID) == normalizeID(id)
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/claimonce/claimonce/ops/admin/kafkaadmin"
 )
 
-// Count a topic's messages and dead letters. Put the same Queue into Client.Queues, and the console shows them.
-// This example needs a broker.
+// Count a topic's messages and dead letters. To see them in the console, add the same Queue to Client.Queues. This
+// example requires a running broker.
 func ExampleQueue() {
 	refunds := kafkaadmin.Queue{
 		Topic:  "refunds",

@@ -24,20 +24,21 @@ import (
 // connects for each call and is safe for concurrent use.
 //
 // A redrive returns each dead letter to the topic that it came from, if that is Topic or one of Config.MoreTopics.
-// Other dead letters stay, because another topic can mean another operation or another provider.
+// Other dead letters are left in place, because a different topic may belong to a different operation or provider.
 type Queue struct {
 	// Topic is the topic that the worker consumes. Required.
 	Topic string
-	// Config is the worker's configuration. It must name a DeadLetter topic. Group is used only to count the waiting
+	// Config is the worker's configuration. Its DeadLetter topic must be set. Group is used only to count the waiting
 	// messages, and may be empty. Required.
 	Config kafka.Config
-	// RenamedTopics sends a topic's dead letters to another topic: its successor after a rename, or a private topic
-	// that other consumer groups don't read. It maps the original name to Topic, or to one of Config.MoreTopics.
+	// RenamedTopics redirects a topic's dead letters to a different topic, such as its replacement after a rename or a
+	// private topic that other consumer groups don't read. It maps the original name to Topic or to one of
+	// Config.MoreTopics.
 	//
 	// The default is none.
 	RenamedTopics map[string]string
-	// RedriveGroup is the consumer group that remembers which dead letters went back. Set it if your ACLs need another
-	// name. A new group sees all dead letters again.
+	// RedriveGroup is the consumer group that tracks which dead letters have been redriven. Set it if your ACLs require
+	// a different name. A new group sees all dead letters again.
 	//
 	// The default is "claimonce-redrive-" plus the dead-letter topic's name.
 	RedriveGroup string
@@ -45,7 +46,7 @@ type Queue struct {
 
 const (
 	joinTimeout     = 15 * time.Second // how long a new group member may wait for its first record
-	maxHeldMessages = 1 << 17          // A poll holds each message that it passes, so this limits how far it can read.
+	maxHeldMessages = 1 << 17          // limits how far a poll can read, because it holds every message it reads
 )
 
 func (q Queue) redriveConsumerGroup() string {
@@ -75,7 +76,7 @@ func (q Queue) OpenRedriver(context.Context) (*admin.Redriver, error) {
 	dead := kafka.Topic(q.Config.DeadLetter, kafka.Config{
 		Brokers: q.Config.Brokers, Options: q.Config.Options, Logger: q.Config.Logger,
 		Group: q.redriveConsumerGroup(), Order: kafka.OrderNone, MaxRecords: maxHeldMessages,
-		DeadLetter: q.Topic, // Each source needs one, but this source writes no dead letters.
+		DeadLetter: q.Topic, // required by the source, although this one never writes dead letters
 	})
 	to := func(m *queue.Message) (string, error) { return q.redriveTargetTopic(dead.OriginalTopic(m)) }
 	send := func(ctx context.Context, m *queue.Message) error {
@@ -95,7 +96,7 @@ func (q Queue) OpenRedriver(context.Context) (*admin.Redriver, error) {
 	}, nil
 }
 
-// An operatorSource names the ACLs that an operator needs to read dead letters.
+// An operatorSource wraps a source so that its authorization errors list the ACLs needed to read dead letters.
 type operatorSource struct {
 	*kafka.Source
 
@@ -108,7 +109,8 @@ func (s operatorSource) Receive(ctx context.Context, limit int) ([]*queue.Messag
 	return messages, withOperatorAdvice(err, s.acls)
 }
 
-// withOperatorAdvice replaces the source's advice on ACLs. That is meant for a worker, which needs the reverse.
+// withOperatorAdvice rewrites an authorization error to list the ACLs that an operator needs. The source's own advice
+// would mislead, because it is meant for a worker, which writes dead letters rather than reading them.
 func withOperatorAdvice(err error, acls string) error {
 	for _, denied := range []error{
 		kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed,
@@ -121,8 +123,8 @@ func withOperatorAdvice(err error, acls string) error {
 	return err
 }
 
-// redriveTargetTopic returns the topic for a dead letter that came from origin.
-// Another program's dead letter has no origin.
+// redriveTargetTopic returns the destination for a dead letter that came from the topic origin. origin is empty if
+// another program wrote the dead letter.
 func (q Queue) redriveTargetTopic(origin string) (string, error) {
 	switch {
 	case slices.Contains(q.topics(), origin):
@@ -148,8 +150,9 @@ func (q Queue) formerTopicNames(topic string) (names []string) {
 	return names
 }
 
-// Depth implements [admin.Queue]. It compares offsets, and joins no group. Waiting includes running messages but not
-// the retry topic, and InFlight is -1. DeadLetters may include redriven messages until their batch is closed.
+// Depth implements [admin.Queue] by comparing offsets, without joining a consumer group. Waiting includes messages that
+// are being processed but not those in the retry topic, and InFlight is always -1. DeadLetters may include redriven
+// messages until their batch is closed.
 func (q Queue) Depth(ctx context.Context) (admin.QueueDepth, error) {
 	depth := admin.QueueDepth{Waiting: -1, InFlight: -1, DeadLetters: -1}
 	if err := q.validate(); err != nil {
@@ -185,8 +188,9 @@ func (q Queue) countDeadLetters(ctx context.Context, assigned []kafka.Partition)
 	return countUnackedInTopic(ctx, admin, q.redriveConsumerGroup(), q.Config.DeadLetter, assigned)
 }
 
-// countUnacked counts the messages that the group has not finished. That can be less than its lag: one unfinished
-// message holds the committed offset back, and the commit's metadata lists the finished offsets beyond it.
+// countUnacked counts the messages that the group has not finished. The count can be lower than the group's lag,
+// because one unfinished message holds back the committed offset even if later ones have finished. Those later offsets
+// are listed in the commit metadata.
 func countUnacked(ctx context.Context, admin *kadm.Client, group string, topics ...string) (sum int64, _ error) {
 	for _, topic := range topics {
 		n, err := countUnackedInTopic(ctx, admin, group, topic, nil)
@@ -198,8 +202,8 @@ func countUnacked(ctx context.Context, admin *kadm.Client, group string, topics 
 	return sum, nil
 }
 
-// countUnackedInTopic prefers a source's own count for its assigned partitions. Only a reader knows which offsets hold
-// no message, such as those of a transaction's marker.
+// countUnackedInTopic counts the group's unfinished messages in one topic. For assigned partitions it prefers the
+// source's own count, because only a consumer can tell which offsets hold no message, such as transaction markers.
 func countUnackedInTopic(
 	ctx context.Context, admin *kadm.Client, group, topic string, assigned []kafka.Partition,
 ) (n int64, _ error) {

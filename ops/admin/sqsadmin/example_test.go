@@ -13,10 +13,10 @@ import (
 	"github.com/claimonce/claimonce/ops/admin/sqsadmin"
 )
 
-// Count a queue's messages and dead letters. Put the same Queue into Client.Queues, and the console shows them.
+// Count a queue's messages and dead letters. To see them in the console, add the same Queue to Client.Queues.
 func ExampleQueue() {
 	ctx := context.Background()
-	client := awssqs.NewFromConfig(aws.Config{ // an emulator in memory
+	client := awssqs.NewFromConfig(aws.Config{ // in-memory emulator
 		Region: "eu-central-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		HTTPClient: awstest.New().Client(), BaseEndpoint: aws.String("http://aws.invalid"),
 	})

@@ -17,10 +17,10 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// Create the table, keep a client's trail in it, and read one operation's history.
+// Create the table, write a client's audit trail to it, and read one operation's history.
 func Example() {
 	ctx := context.Background()
-	client := dynamodb.NewFromConfig(aws.Config{ // an emulator in memory
+	client := dynamodb.NewFromConfig(aws.Config{ // in-memory emulator
 		Region: "eu-central-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		HTTPClient: awstest.New().Client(), BaseEndpoint: aws.String("http://aws.invalid"),
 	})
@@ -64,7 +64,7 @@ func Example() {
 	// in_progress → completed
 }
 
-// Open takes the region and the credentials from the environment, so this example needs AWS.
+// Open reads the region and credentials from the environment, so this example requires access to AWS.
 func ExampleOpen() {
 	ctx := context.Background()
 	table, err := dynamoaudit.Open(ctx, "claimonce-audit", dynamoaudit.Config{Retention: dynamoaudit.KeepForever})

@@ -21,15 +21,15 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
-// This file reads the audit table. Each operation's entries, its history, share a partition key. Two kinds of entries
-// also have a copy under another partition key, so that they can be listed across operations without an index:
+// This file reads the audit table. All the entries in an operation's history share a partition key. Two kinds of
+// entries are also copied to a second partition, so that they can be listed across operations without an index:
 //   - Decisions are the entries that name a human operator. The workers' IAM policy must forbid writing to their
 //     partition. Only then does the copy prove that no worker has forged the entry.
 //   - Outcomes are the entries in which an operation became completed, failed, unknown and so on.
 
-// HistoryByHash implements [audit.Reader]. It makes one consistent query per MB, and one for each entry that names an
-// operator. Workers may write to a history, so such an entry is [audit.Entry.AsUnverified] unless the
-// decisions have it.
+// HistoryByHash implements [audit.Reader]. It makes one consistent query per MB of entries, plus one for each entry
+// that names an operator. Because workers can write to a history, such an entry is marked with
+// [audit.Entry.AsUnverified] unless the decisions partition holds an identical copy.
 func (t *Table) HistoryByHash(ctx context.Context, tenant, operation, hash string) ([]audit.Entry, error) {
 	id := partitionKey(audit.Entry{Tenant: tenant, Operation: operation, KeyHash: hash})
 	entries, err := t.query(ctx, id, time.Time{})
@@ -42,9 +42,8 @@ func (t *Table) HistoryByHash(ctx context.Context, tenant, operation, hash strin
 	return entries, nil
 }
 
-// flagForgedOperatorEntries marks each operator's entry that differs from its copy among the decisions,
-// where no worker may write.
-// It queries, because a viewer has no permission for GetItem.
+// flagForgedOperatorEntries marks an operator's entry as unverified unless it has an identical copy in the decisions
+// partition, which workers cannot write to. It uses Query because the viewer policy does not allow GetItem.
 func (t *Table) flagForgedOperatorEntries(ctx context.Context, entries []audit.Entry) error {
 	for i, e := range entries {
 		if e.Operator == "" {
@@ -64,12 +63,12 @@ func (t *Table) flagForgedOperatorEntries(ctx context.Context, entries []audit.E
 	return nil
 }
 
-// Decisions implements [audit.Reader]. It makes one consistent query per MB.
+// Decisions implements [audit.Reader]. It makes one consistent query per MB of entries.
 func (t *Table) Decisions(ctx context.Context, since time.Time) ([]audit.Entry, error) {
 	return t.query(ctx, decisionsPartition, since)
 }
 
-// Dropped returns the markers of missing entries, from since on.
+// Dropped returns the [audit.EventDropped] markers recorded at or after the given time.
 func (t *Table) Dropped(ctx context.Context, since time.Time) ([]audit.Entry, error) {
 	return t.query(ctx, droppedPartition, since)
 }
@@ -96,7 +95,7 @@ func (t *Table) queryInput(id string, since time.Time) *dynamodb.QueryInput {
 	}
 }
 
-// decodePage returns the entries of a query's response.
+// decodePage decodes the entries in a Query response.
 func (t *Table) decodePage(page *dynamodb.QueryOutput, err error) ([]audit.Entry, error) {
 	if err != nil {
 		return nil, t.wrapError("read", classifyError(err))
@@ -108,19 +107,19 @@ func (t *Table) decodePage(page *dynamodb.QueryOutput, err error) ([]audit.Entry
 	return entries, nil
 }
 
-// decodeEntry returns an [audit.EventDropped] marker for a malformed item. Any worker can write such an item, and must
-// not be able to make a history unreadable with it.
+// decodeEntry decodes an item. For a malformed item it returns an [audit.EventDropped] marker rather than an error,
+// because otherwise any worker could make a history unreadable by writing one.
 func decodeEntry(it map[string]types.AttributeValue) audit.Entry {
 	var e audit.Entry
 	if err := json.Unmarshal([]byte(decodeStringAttr(it[attrEntry])), &e); err == nil {
 		return e
 	}
 	stamp, id, _ := strings.Cut(decodeStringAttr(it[attrEntryAt]), " ")
-	at, _ := time.Parse(timeLayout, stamp) // The marker is useful without a time too.
+	at, _ := time.Parse(timeLayout, stamp) // The marker is useful even without a time.
 	return audit.Entry{ID: id, Time: at, Event: audit.EventDropped, Dropped: 1, DroppedSince: at}
 }
 
-// decodeStringAttr returns "" for a missing attribute, and for one of another type.
+// decodeStringAttr returns the attribute's value, or "" if it is missing or not a string.
 func decodeStringAttr(attribute types.AttributeValue) string {
 	if s, ok := attribute.(*types.AttributeValueMemberS); ok {
 		return s.Value
@@ -129,7 +128,8 @@ func decodeStringAttr(attribute types.AttributeValue) string {
 }
 
 const (
-	// numOutcomeShards spreads the copies of outcomes, because one partition takes only 1,000 write units a second:
+	// numOutcomeShards is the number of partitions that outcome copies are spread over, because a single partition
+	// supports only 1,000 write units per second:
 	// https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/bp-partition-key-design.html
 	numOutcomeShards = 16
 	outcomeCopyTTL   = 48 * time.Hour
@@ -137,7 +137,8 @@ const (
 
 func outcomeShardKey(n uint32) string { return "outcomes-" + strconv.Itoa(int(n%numOutcomeShards)) }
 
-// copyToOutcomeShard takes the shard from the entry's ID, so that a repeated entry replaces itself.
+// copyToOutcomeShard returns a copy of the item for an outcome shard. The shard is derived from the entry's ID, so a
+// retried append overwrites the earlier copy.
 func (t *Table) copyToOutcomeShard(e audit.Entry, it map[string]types.AttributeValue) map[string]types.AttributeValue {
 	it = maps.Clone(it)
 	it[attrOperation] = stringAttr(outcomeShardKey(crc32.ChecksumIEEE([]byte(e.ID))))
@@ -147,13 +148,13 @@ func (t *Table) copyToOutcomeShard(e audit.Entry, it map[string]types.AttributeV
 	return it
 }
 
-// Outcomes implements [audit.Reader] with 16 consistent queries at once. Each reads a sixteenth of limit, rounded up.
-// An entry that names an operator costs one more, as in [Table.HistoryByHash].
+// Outcomes implements [audit.Reader] with 16 concurrent, strongly consistent queries, each of which reads up to
+// limit/16 entries, rounded up. Each entry that names an operator costs one more query, as in [Table.HistoryByHash].
 func (t *Table) Outcomes(ctx context.Context, since time.Time, limit int) ([]audit.Entry, bool, error) {
 	var (
 		found   [numOutcomeShards][]audit.Entry
 		errs    [numOutcomeShards]error
-		stopped [numOutcomeShards]string // the oldest sort key of a shard that has more
+		stopped [numOutcomeShards]string // oldest sort key read from each shard that has more entries
 		calls   sync.WaitGroup
 	)
 	each := int32(min((limit+numOutcomeShards-1)/numOutcomeShards, math.MaxInt32)) //nolint:gosec // min bounds it.
@@ -166,7 +167,7 @@ func (t *Table) Outcomes(ctx context.Context, since time.Time, limit int) ([]aud
 	if err := cmp.Or(errs[:]...); err != nil {
 		return nil, false, err
 	}
-	// Before the point at which the first shard stopped, the list would have holes.
+	// Keep only the time range that was read from every shard, so that the result has no gaps.
 	from := slices.Max(stopped[:])
 	all := slices.DeleteFunc(slices.Concat(found[:]...), func(e audit.Entry) bool { return sortKey(e) < from })
 	slices.SortFunc(all, func(a, b audit.Entry) int { return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.ID, b.ID)) })

@@ -14,10 +14,10 @@ import (
 	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
 )
 
-// A Report says what [Setup] found and did.
+// A Report describes what [Setup] found and did.
 type Report struct {
-	Created  bool     // the table was not there
-	Added    []string // what was missing from a table that existed
+	Created  bool     // whether Setup created the table
+	Added    []string // settings that Setup added to an existing table
 	Problems []string // differences that Setup did not change
 	Warnings []string // features that the server lacks, such as TTL
 }
@@ -119,7 +119,7 @@ func (t *Table) Check(ctx context.Context) error {
 	return t.misconfiguredError(problems)
 }
 
-// misconfiguredError joins the problems into one error, or returns nil.
+// misconfiguredError joins the problems into one error, or returns nil if there are none.
 func (t *Table) misconfiguredError(problems []string) error {
 	if len(problems) == 0 {
 		return nil
@@ -161,7 +161,8 @@ func checkTTL(d *types.TimeToLiveDescription) []string {
 	return nil
 }
 
-// isTTLDisabled reports whether TTL can be enabled. That is impossible for up to an hour after it was disabled.
+// isTTLDisabled reports whether TTL is fully disabled and can therefore be enabled. Disabling TTL takes up to an hour,
+// during which it cannot be enabled again.
 func isTTLDisabled(d *types.TimeToLiveDescription) bool {
 	return d == nil || d.TimeToLiveStatus == "" || d.TimeToLiveStatus == types.TimeToLiveStatusDisabled
 }

@@ -24,11 +24,12 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
-// KeepForever as a [Config.Retention] stores entries without an expiry.
+// KeepForever is the [Config.Retention] value for entries that never expire.
 const KeepForever time.Duration = -1
 
 // The partition key holds the tenant, the operation and the key's hash, never the key itself. The sort key holds the
-// time and the ID, so an entry that is written twice replaces itself. Entries that are kept forever lack expires_at.
+// time and the ID, so writing an entry twice overwrites the same item. Entries that are kept forever have no
+// expires_at.
 const (
 	attrOperation      = ddbinspect.AuditPartitionKey
 	attrEntryAt        = ddbinspect.AuditSortKey
@@ -36,28 +37,28 @@ const (
 	attrEntry          = "entry" // JSON
 	droppedPartition   = "dropped"
 	decisionsPartition = "decisions"
-	maxBatchPuts       = 25 // of a BatchWriteItem
+	maxBatchPuts       = 25 // maximum number of items per BatchWriteItem call
 	timeLayout         = "2006-01-02T15:04:05.000000000Z"
 )
 
-// defaultRetention covers a year, and the audit that follows it.
+// defaultRetention covers one year plus time for the annual audit.
 const defaultRetention = 400 * 24 * time.Hour
 
-// Config holds the settings of a [Table]. A zero field means its default.
+// Config holds the settings of a [Table]. Fields left at zero use their defaults.
 type Config struct {
-	// Retention is how long an entry is kept. Set it to what your auditors ask for, or to [KeepForever]. DynamoDB's TTL
-	// may delete an entry days later.
+	// Retention is how long an entry is kept. Set it to what your auditors require, or to [KeepForever]. DynamoDB may
+	// take several days to delete an expired entry.
 	//
 	// The default is 400 days.
 	Retention time.Duration
 }
 
-// A Table is an [audit.Sink] and an [audit.Reader] on a DynamoDB table. It is safe for concurrent use.
+// A Table is an [audit.Sink] and an [audit.Reader] backed by a DynamoDB table. It is safe for concurrent use.
 //
 // Invariants:
-//   - An item's key depends only on its entry, so a repeated append adds nothing.
-//   - Each entry that names an operator has a copy in the partition "decisions", where IAM must deny workers writes.
-//     An entry without that copy is read as [audit.Entry.AsUnverified].
+//   - An item's key depends only on its entry, so a repeated append creates no duplicates.
+//   - Each entry that names an operator is copied to the "decisions" partition, which IAM must prevent workers from
+//     writing to. If the copy is missing, reads mark the entry with [audit.Entry.AsUnverified].
 type Table struct {
 	client *dynamodb.Client
 	table  string
@@ -69,7 +70,7 @@ var (
 	_ audit.Reader = (*Table)(nil)
 )
 
-// New builds a sink with a copy of the client. It makes no call.
+// New returns a Table that uses a copy of client. It makes no network calls.
 func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 	var errs []error
 	if client == nil {
@@ -97,9 +98,10 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 	return &Table{client: own, table: table, cfg: cfg}, nil
 }
 
-// Append implements [audit.Sink]. It makes one BatchWriteItem call per 25 entries, and retries unprocessed entries with
-// backoff until ctx ends. An entry costs one write unit per KB, rounded up. Most entries are under 1 KB.
-// Outcomes and operators' entries get a copy each, so that [Table.Outcomes] and [Table.Decisions] need no index.
+// Append implements [audit.Sink]. It makes one BatchWriteItem call per 25 items and retries unprocessed items with
+// backoff until ctx is done. Each item costs one write unit per KB, rounded up, and most are under 1 KB. An entry is
+// stored as one item, plus one copy if it is an outcome and one if it names an operator, so that [Table.Outcomes] and
+// [Table.Decisions] need no index.
 func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
 	puts := make([]types.WriteRequest, 0, len(entries))
 	for _, e := range entries {
@@ -161,13 +163,13 @@ func (t *Table) encodeEntry(e audit.Entry) (map[string]types.AttributeValue, err
 
 func sortKey(e audit.Entry) string { return e.Time.UTC().Format(timeLayout) + " " + e.ID }
 
-// ttlValue rounds up, because TTL counts whole seconds.
+// ttlValue encodes at as a TTL attribute, rounding up to a whole second.
 func ttlValue(at time.Time) types.AttributeValue {
 	return &types.AttributeValueMemberN{Value: strconv.FormatInt(at.Add(time.Second-1).Unix(), 10)}
 }
 
-// partitionKey returns an entry's partition key. That of an operation starts with a digit, so it cannot collide with
-// the partitions "dropped" and "decisions".
+// partitionKey returns an entry's partition key. An operation's partition key starts with a digit, so it cannot collide
+// with the partitions "dropped" and "decisions".
 func partitionKey(e audit.Entry) string {
 	if e.Event == audit.EventDropped {
 		return droppedPartition
@@ -177,14 +179,14 @@ func partitionKey(e audit.Entry) string {
 
 func stringAttr(s string) types.AttributeValue { return &types.AttributeValueMemberS{Value: s} }
 
-// Open opens a table using the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on). opts change how
-// the environment is read.
+// Open opens a table using the AWS SDK's default configuration (profile, region, AWS_ENDPOINT_URL and so on). Use opts
+// to customize how the configuration is loaded.
 //
 // It checks the table's keys with one DescribeTable call, and its error says how to fix a problem. It skips the check
 // if that call is denied or AWS is overloaded. To check TTL too, use [Table.Check].
 func Open(ctx context.Context, table string, cfg Config, opts ...func(*config.LoadOptions) error) (*Table, error) {
 	env, _, err := awsclient.LoadConfig(ctx, "DYNAMODB", opts...)
-	if ctx.Err() == nil && awsclient.IsTransientConfigError(err) { // The first append asks for credentials again.
+	if ctx.Err() == nil && awsclient.IsTransientConfigError(err) { // The first append will retry loading credentials.
 		return New(dynamodb.NewFromConfig(env), table, cfg)
 	}
 	if err != nil && ctx.Err() == nil {
