@@ -168,7 +168,7 @@ func TestAFlushThatHangsFailsTheInvocationInTime(t *testing.T) {
 		h.flush = append(h.flush, trail.Flush,
 			func(ctx context.Context) error { second = ctx.Err(); return nil })
 		h.send("a")
-		wantError(t, h.invoke(h.process(), h.event(h.receive(1))), "entries are not appended yet")
+		wantError(t, h.invoke(h.process(), h.event(h.receive(1))), "entries have not been appended yet")
 		if second != nil || h.exits.Load() != 0 {
 			t.Errorf("got %v and %d exits, want time for the second flush, and no exit", second, h.exits.Load())
 		}

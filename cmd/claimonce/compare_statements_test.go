@@ -76,7 +76,7 @@ func TestCompareSucceedsOnlyIfItHasCheckedEverything(t *testing.T) {
 			"only recent steps, and no line", headerRow, statuses + " --from 1999-12-30 --to 2000-01-01T14:30:00Z",
 			exitRejected, "nothing was checked",
 		},
-		{"no period", headerRow, statuses, exitRejected, "from when"},
+		{"no period", headerRow, statuses, exitRejected, "start and end of the period"},
 		{"a new status", allPaid + "70000009,<a>,in_transit,\n", nightly, exitRejected, "status=in_transit"},
 		{"the same, by ids", allPaid + "9,,in_transit,\n", nightly + " --reference=", exitRejected, "in_transit"},
 		{"another column for the status", allPaid, twoDays + " --paid note=", exitRejected, "status=paid"},
@@ -156,7 +156,7 @@ func TestCompareReadsShortKeys(t *testing.T) {
 func TestCompareDoesNotCallAnotherKindOfIDASecondPayment(t *testing.T) {
 	checkStatements(t, []statementCase{
 		{"a prefix", strings.ReplaceAll(allPaid, "\n7", "\nTRANSFER-7"), nightly, exitOK, ""},
-		{"other ids", strings.ReplaceAll(allPaid, "\n7", "\ntxn_"), nightly, exitRejected, "no id does"},
+		{"other ids", strings.ReplaceAll(allPaid, "\n7", "\ntxn_"), nightly, exitRejected, "IDs do not"},
 	})
 }
 

@@ -130,7 +130,7 @@ func TestRedriveSendsNoLetterToAnotherTopic(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		s := openSharedDLQ(h)
 		out := h.does(s.redrive+" --topic eu --invalid --reason fixed --yes", exitRejected)
-		if want := `it came from the topic "us", which is not named`; !strings.Contains(out, want) {
+		if want := `the message came from the unlisted topic "us"`; !strings.Contains(out, want) {
 			t.Errorf("got %s, want %q", out, want)
 		}
 		s.wantRecords(1, 0)
@@ -151,7 +151,7 @@ func TestRedriveReturnsEachLetterToItsTopic(t *testing.T) {
 		h.produceDeadLetter(s.client, "from-nowhere", deadletter.Exhausted)
 		line := s.redrive + " --topic us --topic eu"
 		out := h.does(line, 0)
-		for _, want := range []string{"2 to redrive, 2 to skip\n1 to eu\n1 to us\n", "does not say which topic"} {
+		for _, want := range []string{"2 to redrive, 2 to skip\n1 to eu\n1 to us\n", "original topic is unknown"} {
 			if !strings.Contains(out, want) {
 				t.Errorf("got the preview %s, want %q", out, want)
 			}

@@ -72,7 +72,7 @@ const kafkaPartitions = 3
 func serveKafka(o options) (*kfake.Cluster, error) {
 	broker, err := kfake.NewCluster(kfake.Ports(o.kafkaPort), kfake.SeedTopics(kafkaPartitions, o.kafkaTopics()...))
 	if err != nil {
-		return nil, fmt.Errorf("starting Kafka: %w; if the port is taken, give another -kafka-port", err)
+		return nil, fmt.Errorf("starting Kafka: %w; if the port is in use, choose a different -kafka-port", err)
 	}
 	return broker, nil
 }
@@ -82,13 +82,13 @@ func serveKafka(o options) (*kfake.Cluster, error) {
 var kafkaTopicPattern = regexp.MustCompile(`^[a-zA-Z0-9._][a-zA-Z0-9._-]{0,248}$`)
 
 func (o options) validateKafkaFlags(p *configcheck.Problems) {
-	p.AddIf(o.kafka != "" && !o.local, "-kafka needs -local; on a real Kafka, create topics with your usual tool")
+	p.AddIf(o.kafka != "" && !o.local, "-kafka needs -local; on a real cluster, create topics with your own tools")
 	p.AddIf(o.kafkaPort != 0 && o.kafka == "", "-kafka-port needs -kafka")
 	topics := o.kafkaTopics()
 	for i, name := range topics {
-		p.AddIf(!kafkaTopicPattern.MatchString(name), "-kafka has %q; give it a list of topics, as in mail,mail.dead",
-			name)
-		p.AddIf(slices.Contains(topics[:i], name), "-kafka names the topic %s twice", name)
+		p.AddIf(!kafkaTopicPattern.MatchString(name),
+			"invalid topic %q in -kafka; expected a list of topics such as mail,mail.dead", name)
+		p.AddIf(slices.Contains(topics[:i], name), "-kafka lists the topic %s twice", name)
 	}
 }
 

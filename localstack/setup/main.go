@@ -96,7 +96,7 @@ func ensureTable(ctx context.Context, client *dynamodb.Client, table string, fou
 	}
 	resource := "table " + table
 	if len(plan.Changes) > 0 {
-		found.lines = append(found.lines, resource+": exists, and was not changed; claimonce table create --table "+
+		found.lines = append(found.lines, resource+": exists and was not changed; claimonce table create --table "+
 			table+" --apply would add "+strings.Join(plan.Changes, ", "))
 		return nil
 	}
@@ -118,12 +118,12 @@ type resourceReport struct {
 
 // addResource adds a status line for a resource to the report. where is the resource's URL or ARN, if any.
 func (r *resourceReport) addResource(resource, where string, created bool, differences []string) {
-	state := "exists as wanted"
+	state := "up to date"
 	switch {
 	case created:
 		state = "created"
 	case len(differences) > 0:
-		state = "exists, differs"
+		state = "exists with different settings"
 	}
 	line := resource + ": " + state
 	if where != "" {
@@ -156,7 +156,7 @@ func (r *resourceReport) err() error {
 	if len(r.differences) == 0 {
 		return nil
 	}
-	return errors.New("existing resources have other settings, and were not changed:\n  " +
+	return errors.New("existing resources have different settings and were not changed:\n  " +
 		strings.Join(r.differences, "\n  ") +
-		"\nchange them yourself, or choose other names or values with flags")
+		"\nupdate them manually, or use flags to choose different names or values")
 }

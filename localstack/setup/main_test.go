@@ -23,7 +23,7 @@ func TestRunTwiceThenDiffer(t *testing.T) {
 	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_ENDPOINT_URL_SQS": closedPort}) // The flag must win over it.
 	url := serve(t)
 
-	for _, want := range []string{"created", "exists as wanted"} {
+	for _, want := range []string{"created", "up to date"} {
 		out, err := setup(t, "-endpoint", url)
 		if err != nil {
 			t.Fatalf("run: %v", err)
@@ -41,7 +41,7 @@ func TestRunTwiceThenDiffer(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "maxReceiveCount is 100, wanted 7") {
 		t.Errorf("got error %v, want it to name the count that differs", err)
 	}
-	if !strings.Contains(out, "table claimonce: exists as wanted") {
+	if !strings.Contains(out, "table claimonce: up to date") {
 		t.Errorf("a queue that differs kept the table from being looked at:\n%s", out)
 	}
 }

@@ -30,17 +30,17 @@ func parseFlags(args []string, stderr io.Writer) (options, error) {
 	fs.SetOutput(stderr)
 	fs.BoolVar(&o.local, "local", false, "serve SQS and DynamoDB from memory until interrupted, and write "+envFile)
 	fs.IntVar(&o.port, "port", 0, "`port` for -local (default: any free port)")
-	fs.StringVar(&o.kafka, "kafka", "", "with -local, also serve Kafka with these `topics`, as in mail,mail.dead")
+	fs.StringVar(&o.kafka, "kafka", "", "with -local, also serve Kafka with these `topics`, such as mail,mail.dead")
 	fs.IntVar(&o.kafkaPort, "kafka-port", 0, "`port` for -kafka (default: any free port)")
 	fs.StringVar(&o.queue, "queue", "claimonce-refunds", "`name` of the queue; FIFO if it ends in .fifo, none if empty")
-	fs.StringVar(&o.dlq, "dlq", "", "`name` of the dead-letter queue (default: the queue's name with -dlq)")
+	fs.StringVar(&o.dlq, "dlq", "", "`name` of the dead-letter queue (default: the queue's name plus -dlq)")
 	fs.StringVar(&o.table, "table", "claimonce", "`name` of the table; none if empty")
 	fs.StringVar(&o.topic, "topic", "", "`name` of an SNS topic that delivers to the queue")
 	fs.BoolVar(&o.rawDelivery, "raw", false, "deliver the topic's messages without an SNS envelope")
 	fs.StringVar(&o.region, "region", "", "AWS `region` (default: from the environment, or us-east-1)")
 	fs.StringVar(&o.endpoint, "endpoint", "", "`URL` of the emulator (default: AWS_ENDPOINT_URL)")
 	fs.IntVar(&o.maxReceives, "max-receive-count", queueattrs.MaxReceives,
-		"receives after which SQS moves a message to the dead-letter queue, 1 to 1000")
+		"number of receives after which SQS moves a message to the dead-letter queue (1 to 1000)")
 	if err := fs.Parse(args); err != nil {
 		return options{}, err
 	}
@@ -61,20 +61,20 @@ func parseFlags(args []string, stderr io.Writer) (options, error) {
 func (o options) validate() error {
 	var p configcheck.Problems
 	p.AddIf(o.local && (o.endpoint != "" || o.region != "" || o.topic != ""),
-		"-local starts its own server, without SNS: leave out -endpoint, -region and -topic")
+		"-local starts its own server, which has no SNS: omit -endpoint, -region and -topic")
 	p.AddIf(o.port != 0 && !o.local, "-port needs -local")
 	o.validateKafkaFlags(&p)
-	p.AddIf(o.queue == "" && o.table == "" && o.kafka == "", "nothing to do: give -queue, -table or both a name")
+	p.AddIf(o.queue == "" && o.table == "" && o.kafka == "", "nothing to do: set -queue, -table or both")
 	p.AddIf(o.queue != "" && o.queue == o.dlq,
 		"-queue and -dlq are both %q: a queue cannot be its own dead-letter queue",
 		o.queue)
 	p.AddIf(o.queue != "" && strings.HasSuffix(o.queue, fifoSuffix) != strings.HasSuffix(o.dlq, fifoSuffix),
-		"-queue %q and -dlq %q: SQS wants both or neither to end in %s", o.queue, o.dlq, fifoSuffix)
-	p.AddIf(o.topic == "" && o.rawDelivery, "-raw says how a topic delivers: give -topic a name with it")
-	p.AddIf(o.topic != "" && o.queue == "", "-topic %q delivers to the queue: give -queue a name with it", o.topic)
+		"-queue %q and -dlq %q: SQS requires both or neither to end in %s", o.queue, o.dlq, fifoSuffix)
+	p.AddIf(o.topic == "" && o.rawDelivery, "-raw applies only to SNS delivery: set -topic as well")
+	p.AddIf(o.topic != "" && o.queue == "", "-topic %q needs a queue to deliver to: set -queue as well", o.topic)
 	p.AddIf(o.topic != "" && o.queue != "" &&
 		strings.HasSuffix(o.topic, fifoSuffix) != strings.HasSuffix(o.queue, fifoSuffix),
-		"-topic %q and -queue %q: let both or neither end in %s, or order is lost", o.topic, o.queue, fifoSuffix)
+		"-topic %q and -queue %q: both or neither must end in %s, or ordering is lost", o.topic, o.queue, fifoSuffix)
 	p.AddIf(o.maxReceives < 1 || o.maxReceives > 1000, "-max-receive-count %d: SQS accepts 1 to 1000", o.maxReceives)
 	return errors.Join(p...)
 }

@@ -96,7 +96,7 @@ func ensureQueue(ctx context.Context, api sqsAPI, want queueSpec, found *resourc
 	}
 	arn := got.Attributes["QueueArn"]
 	if arn == "" {
-		return existingQueue{}, fmt.Errorf("%s %s: the server names no QueueArn for %s", want.role, want.name, url)
+		return existingQueue{}, fmt.Errorf("%s %s: the server returned no QueueArn for %s", want.role, want.name, url)
 	}
 	var differences []string
 	if !created { // AWS may take a minute to show a new queue's attributes.
@@ -124,13 +124,13 @@ func getOrCreateQueue(ctx context.Context, api sqsAPI, want queueSpec) (url stri
 		url, err = queueURL(ctx, api, want.name)
 		return url, false, err
 	}
-	return "", false, fmt.Errorf("creating it: %w", err)
+	return "", false, fmt.Errorf("creating the queue: %w", err)
 }
 
 func queueURL(ctx context.Context, api sqsAPI, name string) (string, error) {
 	out, err := api.GetQueueUrl(ctx, &sqs.GetQueueUrlInput{QueueName: &name})
 	if err != nil {
-		return "", fmt.Errorf("looking for it: %w", err)
+		return "", fmt.Errorf("looking up the queue: %w", err)
 	}
 	return aws.ToString(out.QueueUrl), nil
 }

@@ -165,7 +165,8 @@ func TestEveryDifferenceIsNamedAndNothingChanged(t *testing.T) {
 	}
 	var out bytes.Buffer
 	found.print(&out)
-	if want := "queue pay: exists, differs, http://sqs.test/pay\n"; !strings.HasSuffix(out.String(), want) {
+	if want := "queue pay: exists with different settings, " +
+		"http://sqs.test/pay\n"; !strings.HasSuffix(out.String(), want) {
 		t.Errorf("got output %q, want it to end in %q", out.String(), want)
 	}
 }

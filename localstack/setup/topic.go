@@ -41,7 +41,7 @@ func ensureTopic(
 	}
 	found.addResource("topic "+o.topic, arn, created, nil)
 	if err := allowTopicToSend(ctx, queues, o.queue, to, arn, found); err != nil {
-		return fmt.Errorf("queue %s: letting the topic in: %w", o.queue, err)
+		return fmt.Errorf("queue %s: allowing the topic to send messages: %w", o.queue, err)
 	}
 	created, differences, err := ensureSubscription(ctx, topics, arn, to.arn, strconv.FormatBool(o.rawDelivery))
 	if err != nil {
@@ -55,7 +55,7 @@ func ensureTopic(
 func topicARN(queue, topic string) (string, error) {
 	parts := strings.Split(queue, ":") // arn, partition, service, region, account, name
 	if len(parts) != 6 {
-		return "", fmt.Errorf("topic %s: the queue's ARN %q does not say in which account and region", topic, queue)
+		return "", fmt.Errorf("topic %s: cannot determine the account and region from queue ARN %q", topic, queue)
 	}
 	partition, region, account := parts[1], parts[3], parts[4]
 	return strings.Join([]string{"arn", partition, "sns", region, account, topic}, ":"), nil
@@ -84,7 +84,7 @@ func allowTopicToSend(
 		return nil
 	case to.policy != "":
 		found.addDifferences("queue "+name,
-			"its Policy does not name the topic "+topic+", which therefore may not send to it")
+			"its Policy does not mention the topic "+topic+", so the topic is not allowed to send to the queue")
 		return nil
 	}
 	type object = map[string]any

@@ -36,7 +36,7 @@ func TestServerDeliversWhatIsPublishedToTheTopic(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			queue, topic := "t-"+rand.Text(), "t-"+rand.Text()
 			var out string
-			for _, want := range []string{"created", "exists as wanted"} {
+			for _, want := range []string{"created", "up to date"} {
 				var err error
 				out, err = setup(t, append(tt.flags, "-table", "", "-queue", queue, "-topic", topic)...)
 				if err != nil {
@@ -57,7 +57,7 @@ func TestServerDeliversWhatIsPublishedToTheTopic(t *testing.T) {
 // after is what follows the words on their line of the program's output.
 func after(t *testing.T, out, words string) string {
 	t.Helper()
-	_, rest, found := strings.Cut(out, words+": exists as wanted, ")
+	_, rest, found := strings.Cut(out, words+": up to date, ")
 	if !found {
 		t.Fatalf("no %q in:\n%s", words, out)
 	}

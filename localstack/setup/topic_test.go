@@ -116,7 +116,7 @@ func TestDifferencesOfATopicAreNamedAndNothingIsChanged(t *testing.T) {
 	found := withTopic(t, queues, topics, "-queue", "pay", "-topic", "orders", "-raw")
 	err := found.err()
 	for _, want := range []string{
-		"queue pay: its Policy does not name the topic arn:aws:sns:us-east-1:000000000000:orders",
+		"queue pay: its Policy does not mention the topic arn:aws:sns:us-east-1:000000000000:orders",
 		"subscription of pay to orders: RawMessageDelivery is false, wanted true",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {

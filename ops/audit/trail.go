@@ -53,7 +53,7 @@ func newTrail(sink Sink, cfg Config, times batchSettings) (*Trail, error) {
 	p.AddIf(sink == nil, "the sink is nil: use Log, JSONLines, OpenFile or package ops/audit/dynamoaudit")
 	p.AddIf(cfg.BufferSize < 0, "BufferSize is %d; it must be positive (0 means the default)", cfg.BufferSize)
 	if err := errors.Join(p...); err != nil {
-		return nil, fmt.Errorf("audit: the trail cannot be built: %w", err)
+		return nil, fmt.Errorf("audit: cannot create the trail: %w", err)
 	}
 	t := &Trail{
 		sink: sink, cfg: cfg, tuning: times.withDefaults(), buffer: newEntryBuffer(rand.Text(), cfg.BufferSize),
@@ -121,7 +121,7 @@ func (t *Trail) Flush(ctx context.Context) error {
 		case left == 0:
 			return nil
 		case ctx.Err() != nil || t.hasCloseTimedOut():
-			return fmt.Errorf("audit: %d entries are not appended yet", left)
+			return fmt.Errorf("audit: %d entries have not been appended yet", left)
 		}
 		select {
 		case t.flushNow <- struct{}{}:
@@ -340,7 +340,7 @@ func (t *Trail) sleep(d time.Duration) bool {
 	}
 }
 
-var errSinkGoexit = errors.New("the sink ended its goroutine")
+var errSinkGoexit = errors.New("the sink called runtime.Goexit")
 
 // callSink calls the sink in its own goroutine, so that a hang can be reported and runtime.Goexit does no harm.
 func (t *Trail) callSink(entries []Entry) error {
@@ -368,7 +368,7 @@ func (t *Trail) callSink(entries []Entry) error {
 			late = nil
 			t.logDropsAndFailures(fmt.Errorf("the sink has not responded within %v", t.tuning.AppendTimeout))
 		case <-every.C:
-			t.logDropsAndFailures(errors.New("the sink does not respond"))
+			t.logDropsAndFailures(errors.New("the sink is not responding"))
 		case <-expired:
 			expired = nil
 			cancel()
@@ -409,5 +409,5 @@ func (t *Trail) warn(c Counts, err error) {
 	}
 	t.logged = lastLoggedCounts{time.Now(), c.Dropped, c.Failures}
 	defer func() { _ = recover() }() // A panicking logger must not crash the worker.
-	t.cfg.Logger.Warn("audit trail falls behind or has gaps", args...)
+	t.cfg.Logger.Warn("audit trail is falling behind or has gaps", args...)
 }

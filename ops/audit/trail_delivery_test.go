@@ -51,7 +51,7 @@ func TestSinkThatEndsItsGoroutineIsCalledAgain(t *testing.T) {
 		if c := trail.Counts(); c.Failures != 2 || c.Appended != 1 || len(sink.entries) != 1 {
 			t.Errorf("got %+v", c)
 		}
-		if !strings.Contains(said.String(), "ended its goroutine") {
+		if !strings.Contains(said.String(), "called runtime.Goexit") {
 			t.Errorf("logged %q", said)
 		}
 		if err := trail.Close(t.Context()); err != nil {

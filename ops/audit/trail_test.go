@@ -272,7 +272,7 @@ func TestASinkThatHangsIsLoggedOnceItIsLateAndThenEachLogEvery(t *testing.T) {
 			t.Errorf("after 6 s: logged %q", said)
 		}
 		time.Sleep(10 * time.Minute)
-		if n := strings.Count(said.String(), "does not respond"); n < 8 || n > 10 {
+		if n := strings.Count(said.String(), "is not responding"); n < 8 || n > 10 {
 			t.Errorf("%d lines in ten minutes", n)
 		}
 		release()

@@ -182,7 +182,7 @@ func Run(ctx context.Context, client *dedupe.Client, s Statement) (Comparison, e
 func (s Statement) validate() error {
 	switch {
 	case s.Operation == "":
-		return errors.New("compare: name the operation whose records to compare")
+		return errors.New("compare: specify which operation to compare")
 	case s.MaxLatency < 0:
 		return errors.New("compare: MaxLatency must not be negative")
 	case s.ScanRate < 0:

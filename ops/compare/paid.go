@@ -63,12 +63,12 @@ func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, e
 	booked := make([][][]lineKeyMatch, len(ops)) // matching lines, indexed by operation and step
 	for i, op := range ops {
 		if slices.ContainsFunc(op.Steps, op.isCompensation) {
-			return PaymentReport{}, fmt.Errorf("compare: the operation %v has a step that is a compensation too",
+			return PaymentReport{}, fmt.Errorf("compare: the operation %v lists a step in both Steps and Compensations",
 				op.Key)
 		}
 		// An operation with no steps would always be reported as paid.
 		if len(op.Steps) == 0 {
-			return PaymentReport{}, fmt.Errorf("compare: the operation %v has no steps; name them all", op.Key)
+			return PaymentReport{}, fmt.Errorf("compare: the operation %v has no steps; list all of its steps", op.Key)
 		}
 		booked[i] = make([][]lineKeyMatch, len(op.allSteps()))
 	}

@@ -49,17 +49,18 @@ func (c *statementComparer) uncoveredPeriodProblems() []string {
 	checked := c.result.To.Sub(c.result.From)
 	switch {
 	case c.From.IsZero() || c.To.IsZero():
-		return []string{"a payment may be missing; say from when and to when the statement is complete"}
+		return []string{"a payment may be missing; specify the start and end of the period that the statement covers"}
 	case c.To.After(c.now.Add(c.maxClockSkew)):
-		return []string{"the period has not ended, so no statement covers it; end it before the statement was made"}
+		return []string{"the period has not ended, so no statement covers it; " +
+			"choose an end time before the statement was exported"}
 	case checked == 0, checked < oneDay && c.result.Unchecked > 0:
-		return []string{fmt.Sprintf("the period is too short to find each missing payment; "+
-			"compare more than one past day plus the max latency of %v", c.MaxLatency)}
+		return []string{fmt.Sprintf("the period is too short to find every missing payment; "+
+			"use a past period longer than one day plus the max latency of %v", c.MaxLatency)}
 	// All records are newer than the period. That suggests wrong dates, unless all were imported after the fact.
 	case !c.hasRecordBeforeEnd && c.result.InScope > c.result.Imported:
 		return []string{"the period ends before the oldest record; check its dates"}
 	case c.result.Unchecked > 0 && len(c.bookedSteps) == 0:
-		return []string{fmt.Sprintf("nothing was checked, because no step has a line and all are recent; "+
+		return []string{fmt.Sprintf("nothing was checked because no step matches a line and all steps are too recent; "+
 			"compare again with a statement that ends more than %v later", c.MaxLatency)}
 	}
 	return nil
@@ -120,17 +121,17 @@ func (c *statementComparer) checkMissingAtPeriodStart(e *stepWithStatementLines)
 }
 
 func (p periodBoundaryPayments) describeProblems() []string {
-	advice := "compare once with all statements from " + p.suggestedFrom.UTC().Format(time.DateOnly)
+	advice := "run one comparison with all statements starting from " + p.suggestedFrom.UTC().Format(time.DateOnly)
 	slices.Sort(p.unbookedRecords)
-	missing := describeProblemLocations("these payments may be missing, or be in an earlier statement; "+advice,
+	missing := describeProblemLocations("these payments may be missing or may be in an earlier statement; "+advice,
 		p.unbookedRecords)
 	slices.Sort(p.possibleDuplicates)
 	slices.Sort(p.beforePeriod)
 	if len(p.possibleDuplicates) > 0 || p.anyInPeriod {
-		const why = "these may be second payments, because their steps also ran before the period; "
+		const why = "these may be duplicate payments because their steps also ran before the period; "
 		return append(missing, describeProblemLocations(why+advice, p.possibleDuplicates)...)
 	}
 	return append(missing, describeProblemLocations("all payments are older than the period; "+
-		"get that period's statement, "+
-		"or raise the max latency if the provider books so late", p.beforePeriod)...)
+		"get the statement for this period, "+
+		"or raise the max latency if the provider posts payments this late", p.beforePeriod)...)
 }

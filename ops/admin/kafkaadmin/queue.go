@@ -62,7 +62,7 @@ func (q Queue) validate() error {
 	for old, now := range q.RenamedTopics {
 		if old == "" || slices.Contains(q.topics(), old) || !slices.Contains(q.topics(), now) {
 			return fmt.Errorf("kafkaadmin: %w: the topic %q is renamed to %q; "+
-				"name the new topic among the worker's topics, and not the old one", queue.ErrMisconfigured, old, now)
+				"the worker's topics must include the new name but not the old one", queue.ErrMisconfigured, old, now)
 		}
 	}
 	return nil
@@ -132,11 +132,11 @@ func (q Queue) redriveTargetTopic(origin string) (string, error) {
 	case q.RenamedTopics[origin] != "":
 		return q.RenamedTopics[origin], nil
 	case origin != "":
-		return "", fmt.Errorf("it came from the topic %.249q, which is not named: "+
-			"add that topic to --topic, or use --renamed-topic to send it to another", origin)
+		return "", fmt.Errorf("the message came from the unlisted topic %.249q: "+
+			"add that topic to --topic, or use --renamed-topic to redirect the message", origin)
 	case len(q.Config.MoreTopics) > 0:
-		return "", errors.New("it does not say which topic it came from: " +
-			"find that out, then redrive its key with only that topic in --topic")
+		return "", errors.New("the message's original topic is unknown: " +
+			"identify the topic, then redrive this key with only that topic in --topic")
 	}
 	return q.Topic, nil
 }
@@ -208,7 +208,7 @@ func countUnackedInTopic(
 	ctx context.Context, admin *kadm.Client, group, topic string, assigned []kafka.Partition,
 ) (n int64, _ error) {
 	failed := func(err error) (int64, error) {
-		return -1, fmt.Errorf("kafkaadmin: count the topic %s for the group %s: %w", topic, group, err)
+		return -1, fmt.Errorf("kafkaadmin: count messages in topic %s for group %s: %w", topic, group, err)
 	}
 	topics, err := admin.ListTopics(ctx, topic)
 	if err = cmp.Or(err, topics.Error()); err != nil {

@@ -88,7 +88,7 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 		"missing table": {
 			local(url), "audit",
 			dynamoaudit.Config{},
-			[]string{"table audit in region eu-central-1", "no such table, Setup makes it"},
+			[]string{"table audit in region eu-central-1", "no such table; create it with Setup"},
 			true,
 		},
 		"wrong table": {
@@ -119,7 +119,7 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 			[]string{"table audit", "nobody"},
 			true,
 		},
-		"no name":      {local(url), "", dynamoaudit.Config{}, []string{"no name"}, false},
+		"no name":      {local(url), "", dynamoaudit.Config{}, []string{"name is empty"}, false},
 		"bad settings": {local(url), "audit", dynamoaudit.Config{Retention: -5}, []string{"Retention is -5ns"}, false},
 		"no server": {
 			local("http://127.0.0.1:1"), "audit",

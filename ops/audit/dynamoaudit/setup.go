@@ -42,7 +42,7 @@ func (t *Table) setup(ctx context.Context) (Report, error) {
 	var rep Report
 	_, err := t.client.CreateTable(ctx, createTableInput(t.table))
 	if _, exists := errors.AsType[*types.ResourceInUseException](err); err != nil && !exists {
-		return rep, fmt.Errorf("creating it: %w", err)
+		return rep, fmt.Errorf("creating the table: %w", err)
 	}
 	rep.Created = err == nil
 	d, err := ddbinspect.WaitUntilActive(ctx, t.describe, func(d *types.TableDescription) bool {
@@ -90,10 +90,10 @@ func (t *Table) ensureTTL(ctx context.Context, rep *Report) error {
 	}
 	switch {
 	case ddbinspect.IsUnsupported(err):
-		rep.Warnings = append(rep.Warnings, "this server has no TTL: expired entries stay")
+		rep.Warnings = append(rep.Warnings, "this server does not support TTL, so expired entries are never deleted")
 		return nil
 	case err != nil:
-		return fmt.Errorf("switching TTL on: %w", err)
+		return fmt.Errorf("enabling TTL: %w", err)
 	}
 	return nil
 }
@@ -124,7 +124,7 @@ func (t *Table) misconfiguredError(problems []string) error {
 	if len(problems) == 0 {
 		return nil
 	}
-	return t.wrapError("check", fmt.Errorf("%w: it cannot be used as it is:\n\t%s",
+	return t.wrapError("check", fmt.Errorf("%w: the table cannot be used as configured:\n\t%s",
 		dedupe.ErrMisconfigured, strings.Join(problems, "\n\t")))
 }
 
@@ -152,10 +152,10 @@ func checkTable(d *types.TableDescription) []string {
 func checkTTL(d *types.TimeToLiveDescription) []string {
 	switch {
 	case isTTLDisabled(d) || d.TimeToLiveStatus == types.TimeToLiveStatusDisabling:
-		return []string{"its TTL is off, so expired entries stay forever: " +
-			"Setup switches it on for the attribute " + attrExpiresAt}
+		return []string{"its TTL is off, so expired entries are never deleted: " +
+			"call Setup to enable it on the attribute " + attrExpiresAt}
 	case aws.ToString(d.AttributeName) != attrExpiresAt:
-		return []string{fmt.Sprintf("its TTL is on the attribute %s, not %s, so expired entries stay forever",
+		return []string{fmt.Sprintf("its TTL is on the attribute %s, not %s, so expired entries are never deleted",
 			aws.ToString(d.AttributeName), attrExpiresAt)}
 	}
 	return nil

@@ -158,7 +158,7 @@ func TestCheckNeedsItsPermissions(t *testing.T) {
 		table := made(t, clientOf(server), dynamoaudit.Config{})
 		server.Inject(awstest.FailBefore(operation, 400, "AccessDeniedException"))
 		err := table.Check(t.Context())
-		if !errors.Is(err, dedupe.ErrMisconfigured) || !strings.Contains(err.Error(), "lack the permission") {
+		if !errors.Is(err, dedupe.ErrMisconfigured) || !strings.Contains(err.Error(), "lack a required permission") {
 			t.Errorf("%s: got %v", operation, err)
 		}
 	}
@@ -186,7 +186,7 @@ func TestSetupWaitsForTheTableAndEndsWithItsContext(t *testing.T) {
 func TestBadSettingsAreRejectedTogether(t *testing.T) {
 	t.Parallel()
 	_, err := dynamoaudit.New(nil, "", dynamoaudit.Config{Retention: -5})
-	for _, part := range []string{"client is nil", "no name", "Retention is -5ns"} {
+	for _, part := range []string{"client is nil", "name is empty", "Retention is -5ns"} {
 		if !strings.Contains(fmt.Sprint(err), part) {
 			t.Errorf("got %v, want it to say %q", err, part)
 		}

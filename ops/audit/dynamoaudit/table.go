@@ -74,10 +74,10 @@ var (
 func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 	var errs []error
 	if client == nil {
-		errs = append(errs, errors.New("the client is nil: make one with dynamodb.NewFromConfig"))
+		errs = append(errs, errors.New("the client is nil: create one with dynamodb.NewFromConfig"))
 	}
 	if table == "" {
-		errs = append(errs, errors.New("the table has no name"))
+		errs = append(errs, errors.New("the table name is empty"))
 	}
 	if err := configcheck.CheckMissingTimeUnit("the Retention", cfg.Retention, time.Hour); err != nil {
 		errs = append(errs, err)
@@ -87,7 +87,7 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 			cfg.Retention))
 	}
 	if len(errs) > 0 {
-		return nil, fmt.Errorf("dynamoaudit: the sink cannot be built: %w", errors.Join(errs...))
+		return nil, fmt.Errorf("dynamoaudit: cannot create the sink: %w", errors.Join(errs...))
 	}
 	if cfg.Retention == 0 {
 		cfg.Retention = defaultRetention
@@ -141,7 +141,7 @@ func (t *Table) batchWrite(ctx context.Context, puts []types.WriteRequest) error
 			return nil
 		}
 		if !backoff.Sleep(ctx, backoff.ExponentialDelay(firstWait, longestWait, try)) {
-			return fmt.Errorf("%d entries are left unprocessed: %w", len(puts), ctx.Err())
+			return fmt.Errorf("%d entries remain unprocessed: %w", len(puts), ctx.Err())
 		}
 	}
 }
@@ -224,15 +224,15 @@ func classifyError(err error) error {
 	}
 	switch coded.ErrorCode() {
 	case "ResourceNotFoundException":
-		return fmt.Errorf("%w: there is no such table, Setup makes it: %w", dedupe.ErrMisconfigured, err)
+		return fmt.Errorf("%w: there is no such table; create it with Setup: %w", dedupe.ErrMisconfigured, err)
 	case "AccessDeniedException", "UnrecognizedClientException":
-		return fmt.Errorf("%w: the credentials are not accepted or lack the permission: %w",
+		return fmt.Errorf("%w: the credentials were rejected or lack a required permission: %w",
 			dedupe.ErrMisconfigured, err)
 	case "ValidationException":
 		if strings.Contains(coded.ErrorMessage(), "size") {
 			return fmt.Errorf("%w: %w", audit.ErrRejected, err)
 		}
-		return fmt.Errorf("%w: perhaps the table has other keys than Setup gives it, see Check: %w",
+		return fmt.Errorf("%w: the table may have the wrong key schema; verify it with Check: %w",
 			dedupe.ErrMisconfigured, err)
 	}
 	return err

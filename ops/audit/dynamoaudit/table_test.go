@@ -199,9 +199,9 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 			says string
 		}{
 			"ResourceNotFoundException":   {dedupe.ErrMisconfigured, "there is no such table"},
-			"AccessDeniedException":       {dedupe.ErrMisconfigured, "lack the permission"},
-			"UnrecognizedClientException": {dedupe.ErrMisconfigured, "are not accepted"},
-			"ValidationException":         {dedupe.ErrMisconfigured, "other keys"},
+			"AccessDeniedException":       {dedupe.ErrMisconfigured, "lack a required permission"},
+			"UnrecognizedClientException": {dedupe.ErrMisconfigured, "were rejected"},
+			"ValidationException":         {dedupe.ErrMisconfigured, "wrong key schema"},
 			"InternalServerError":         {nil, "InternalServerError"},
 		} {
 			remove := server.Inject(awstest.FailBefore("", 400, code))
@@ -405,7 +405,7 @@ func TestEntriesThatStayUnprocessedAreAnErrorWhenTheContextEnds(t *testing.T) {
 		defer cancel()
 		err := table.Append(ctx, audittest.SampleEntries(audittest.NthOperationKey(1), 7))
 		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, audit.ErrRejected) ||
-			!strings.Contains(err.Error(), "3 entries are left unprocessed") {
+			!strings.Contains(err.Error(), "3 entries remain unprocessed") {
 			t.Errorf("got %v", err)
 		}
 	})
