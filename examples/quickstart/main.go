@@ -25,7 +25,7 @@ func config(send func(context.Context, Email) error) consumer.Config {
 		Source:    sqs.Queue(os.Getenv("QUEUE_URL")),
 		Store:     dynamo.Table("claimonce"),
 		Handler:   consumer.Job(send),
-		Recovery:  dedupe.AtLeastOnce(), // If a worker dies in mid-job, the job runs again.
+		Recovery:  dedupe.AtLeastOnce(), // If a worker dies mid-job, the job runs again.
 		Observe:   logDuplicate,
 	}
 }

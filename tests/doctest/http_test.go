@@ -33,7 +33,7 @@ type paymentAPI struct {
 
 func (s paymentAPI) pay(ctx context.Context, op *dedupe.Operation, p Payment) (string, error) {
 	id, err := dedupe.Step(ctx, op, "charge", func(ctx context.Context, downstreamKey string) (string, error) {
-		return s.charge(ctx, downstreamKey, p.Cents) // It returns dedupe.Permanent(err) if the card is declined.
+		return s.charge(ctx, downstreamKey, p.Cents) // Returns dedupe.Permanent(err) if the card is declined.
 	})
 	if errors.Is(err, dedupe.ErrDeclined) {
 		return "", idemhttp.Fail(http.StatusPaymentRequired, "card_declined", "Try another card.")
@@ -55,7 +55,7 @@ type accountKey struct{}
 func newAccountMiddleware(t *testing.T, cfg dedupe.Config) *idemhttp.Middleware {
 	t.Helper()
 	account := func(r *http.Request) string {
-		id, _ := r.Context().Value(accountKey{}).(string) // Your authentication middleware has put it there.
+		id, _ := r.Context().Value(accountKey{}).(string) // Set by your authentication middleware.
 		return id
 	}
 	e, err := idemhttp.New(memstore.New(), idemhttp.Config{Tenant: account, Dedupe: cfg})
@@ -126,7 +126,7 @@ func TestFoundChargeStaysListedUntilTheClientRetries(t *testing.T) {
 func _(req *http.Request, key string, retryLater func(key string) error) error {
 	client := &http.Client{Transport: &retryhttp.Transport{}}
 
-	req.Header.Set("Idempotency-Key", key) // You made it with keys.New, and saved it with the order.
+	req.Header.Set("Idempotency-Key", key) // Generated with keys.New and saved with the order.
 	resp, err := client.Do(req)
 	if errors.Is(err, retryhttp.ErrUnknown) {
 		return retryLater(key) // The order may have been paid, so don't show it as failed.

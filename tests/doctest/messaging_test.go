@@ -29,7 +29,7 @@ func basicKafkaConsumer(depot *cluster) consumer.Config {
 		Source:    kafka.Topic("orders.eu", kafka.Config{Brokers: brokers, Group: "shop", DeadLetter: "shop.dead"}),
 		Store:     dynamo.Table("claimonce"),
 		Handler:   consumer.Job(depot.Ship), // func(ctx context.Context, order Order) error
-		Recovery:  dedupe.AtLeastOnce(),     // If a worker dies in mid-job, the job runs again.
+		Recovery:  dedupe.AtLeastOnce(),     // If a worker dies mid-job, the job runs again.
 	}
 	_ = cfg.Source.Close(depot.t.Context())
 	depot.cfg.Retry = ""

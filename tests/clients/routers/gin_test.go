@@ -22,16 +22,16 @@ func onceGin(
 		writer, request := c.Writer, c.Request
 		defer func() { c.Writer, c.Request = writer, request }()
 		e.Once(operation, recovery, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			inner := &ginWriter{ResponseWriter: gin.CreateTestContextOnly(w, router).Writer} // gin has no other way.
+			inner := &ginWriter{ResponseWriter: gin.CreateTestContextOnly(w, router).Writer} // gin has no other API.
 			c.Writer, c.Request = inner, r
 			if h(c); len(c.Errors) == 0 && inner.hasStatus {
-				inner.WriteHeaderNow() // gin delays a status without a body.
+				inner.WriteHeaderNow() // Flush the status, which gin buffers until a body is written.
 			}
 		})).ServeHTTP(writer, request)
 	}
 }
 
-// A ginWriter tells c.Status(200) from no response.
+// A ginWriter distinguishes an explicit c.Status(200) from a handler that wrote no response.
 type ginWriter struct {
 	gin.ResponseWriter
 
