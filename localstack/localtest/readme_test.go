@@ -20,10 +20,10 @@ func TestWorkerOnSQS(t *testing.T) {
 		Handler:   consumer.Job(func(context.Context, struct{ To string }) error { mails.Add(1); return nil }),
 		Recovery:  dedupe.AtLeastOnce(),
 	}
-	stack := localtest.New(t) // It creates a queue, its dead-letter queue and a table.
+	stack := localtest.New(t) // New creates a queue, its dead-letter queue and a table.
 	m := consumertest.Message("user-1", `{"to": "ann@example.com"}`)
 	stack.Send(m, m, consumertest.Message("user-2", "not JSON"))
-	stack.Run(cfg) // It returns when the queue is empty.
+	stack.Run(cfg) // Run returns when the queue is empty.
 
 	if dead := stack.DeadLetters(); mails.Load() != 1 || len(dead) != 1 ||
 		dead[0].DeadLetterReason != "body_malformed" {

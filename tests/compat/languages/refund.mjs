@@ -5,9 +5,9 @@ import { SQSClient, SendMessageCommand } from "@aws-sdk/client-sqs";
 const sqs = new SQSClient();
 const text = (value) => ({ DataType: "String", StringValue: value });
 
-// Sends a stored refund. Call it again after any error: the worker pays once.
+// Sends a stored refund. Call it again after any error; the worker skips duplicates.
 async function sendRefund(queueUrl, refund) {
-  // JSON.stringify leaves undefined out, so older refunds keep their bodies.
+  // JSON.stringify omits undefined fields, so older refunds keep the same body.
   const body = { cents: refund.cents, order: refund.order, note: refund.note ?? undefined };
   await sqs.send(new SendMessageCommand({
     QueueUrl: queueUrl,

@@ -10,11 +10,11 @@ sqs = boto3.client("sqs")
 
 
 def send_refund(queue_url, refund):
-    """Sends a stored refund. Call it again after any error: the worker pays once."""
+    """Sends a stored refund. Call it again after any error; the worker skips duplicates."""
     body = {"order": refund["order"], "cents": refund["cents"]}
-    if refund.get("note") is not None:  # An empty field stays out, so older refunds keep their bodies.
+    if refund.get("note") is not None:  # Omit an unset field so that older refunds keep the same body.
         body["note"] = refund["note"]
-    created = datetime.fromtimestamp(refund["created"], timezone.utc)  # A time needs its zone.
+    created = datetime.fromtimestamp(refund["created"], timezone.utc)  # The time zone is required.
     attributes = {
         "Idempotency-Key": f"refund-{refund['id']}",
         "Operation-Name": "refund",
