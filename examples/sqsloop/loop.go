@@ -48,7 +48,7 @@ func (l *loop) run(ctx context.Context) {
 			}
 		}
 		for _, m := range messages {
-			l.handle(context.WithoutCancel(ctx), m) // A shutdown in mid-refund would leave the outcome unknown.
+			l.handle(context.WithoutCancel(ctx), m) // Canceling mid-refund would leave the outcome unknown.
 		}
 	}
 }

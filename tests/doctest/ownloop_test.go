@@ -17,7 +17,7 @@ import (
 
 func _(ctx context.Context, use func(*dedupe.Client)) error {
 	table := dynamo.Table("claimonce")
-	if err := table.Check(ctx); err != nil { // A wrong name or a missing permission shows here.
+	if err := table.Check(ctx); err != nil { // Catches a wrong table name or a missing permission.
 		return err
 	}
 	client, err := dedupe.NewClient(table, dedupe.Config{})
@@ -50,7 +50,7 @@ func refundInOwnLoop(ctx context.Context, client *dedupe.Client, bank Bank, requ
 	const refundID, messageID = "refund-17", "message-1"
 	r, body, log := Refund{Cents: 4200}, []byte(`{"cents":4200}`), slog.New(slog.DiscardHandler)
 
-	key := dedupe.Key{Operation: "refund", ID: refundID} // an id that the producer keeps when it resends
+	key := dedupe.Key{Operation: "refund", ID: refundID} // The ID must not change when the producer resends.
 	refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
 		return dedupe.Step(ctx, op, "refund", func(ctx context.Context, downstreamKey string) (string, error) {
 			return bank.Refund(ctx, downstreamKey, r)
@@ -63,7 +63,7 @@ func refundInOwnLoop(ctx context.Context, client *dedupe.Client, bank Bank, requ
 	}
 	switch reply.Action {
 	case dedupe.ActionAck: // Delete the message, or commit its offset.
-	case dedupe.ActionRetry: // Try it again, after reply.RetryAfter at the earliest.
+	case dedupe.ActionRetry: // Retry the message after waiting at least reply.RetryAfter.
 	case dedupe.ActionDeadLetter: // Copy it to the dead-letter queue. Then delete or commit it.
 	}
 	return reply.Action

@@ -154,7 +154,7 @@ func testDatabase(t *testing.T) *pgxpool.Pool {
 func TestBookSurvivesEveryCrash(t *testing.T) {
 	t.Parallel()
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
-		pool := testDatabase(t) // Your helper calls postgres.Migrate, and empties the table entries.
+		pool := testDatabase(t) // Your own helper, which calls postgres.Migrate and empties the entries table.
 		w.UseConfiguredStore = true
 		end := w.Run(bookWorker(postgres.New(pool)), consumertest.Message("w-1", Entry{Amount: 80}))
 

@@ -39,7 +39,7 @@ func (c *BankClient) Refund(ctx context.Context, downstreamKey string, r Refund)
 	body := fmt.Appendf(nil, `{"reference":%q,"cents":%d}`, downstreamKey, r.Cents)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.URL+"/refunds", bytes.NewReader(body))
 	if err != nil {
-		return "", dedupe.NotCommitted(err) // No request has left.
+		return "", dedupe.NotCommitted(err) // No request was sent.
 	}
 	resp, err := c.HTTP.Do(req)
 	if err == nil {
@@ -50,7 +50,7 @@ func (c *BankClient) Refund(ctx context.Context, downstreamKey string, r Refund)
 	}
 	var refund struct{ ID string }
 	if err := json.NewDecoder(resp.Body).Decode(&refund); err != nil || refund.ID == "" {
-		return "", errors.New("the bank's response has no refund id") // A maintenance page can be a 200 too.
+		return "", errors.New("the bank's response has no refund id") // A maintenance page can also return 200.
 	}
 	return refund.ID, nil
 }
@@ -59,7 +59,7 @@ func classifyBank(r provider.Response) provider.Classification {
 	var body struct{ Code string }
 	_ = json.Unmarshal(r.Body, &body) // A gateway's error page has no code.
 	switch body.Code {
-	case "REFUSED": // This decline comes with the status 200.
+	case "REFUSED": // The bank reports this decline with status 200.
 		return dedupe.Permanent
 	case "KEY_REUSED": // This 400 means that an earlier request may have paid.
 		return provider.Inconclusive

@@ -63,9 +63,9 @@ func (s *Service) PayAgain(ctx context.Context, owner, id string, failedTry int,
 	if p.Try != failedTry || p.Status != Failed || time.Since(p.RequestedAt) > maxOrderAge {
 		return ErrConflict
 	}
-	expected := dedupe.StateFailed // The bank has declined the order.
+	expected := dedupe.StateFailed // The bank declined the order.
 	if p.TransferID != "" {
-		expected = dedupe.StateCompleted // The bank has accepted it, and the transfer has failed.
+		expected = dedupe.StateCompleted // The bank accepted the order, but the transfer later failed.
 	}
 	if err := s.requireState(ctx, p, expected); err != nil { // An operator may have paid by hand.
 		return err

@@ -53,7 +53,7 @@ func (s *Service) readOrderOutcome(ctx context.Context, p *Payout) error {
 		return fmt.Errorf("read the order's record: %w", err)
 	}
 	switch {
-	case order.State == dedupe.StateFailed: // No other state proves that no money has left.
+	case order.State == dedupe.StateFailed: // Only this state proves that nothing was paid.
 		p.Status = Failed
 	case order.ProviderIDs[Operation] != "":
 		p.Status = Pending

@@ -20,7 +20,7 @@ func gormTx[R any](ctx context.Context, op *dedupe.Operation, db *gorm.DB, f fun
 		return zero, err
 	}
 	return postgres.SQLTx(ctx, op, pool, func(sqlTx *sql.Tx) (R, error) {
-		tx := db.WithContext(ctx) // This makes a copy, so the next line leaves db as it is.
+		tx := db.WithContext(ctx) // WithContext returns a copy, so the next line does not modify db.
 		tx.Statement.ConnPool = sqlTx
 		return f(tx)
 	})

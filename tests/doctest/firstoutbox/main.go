@@ -57,7 +57,7 @@ func saveInvoice(ctx context.Context, pool *pgxpool.Pool, client *dedupe.Client,
 	if err != nil {
 		return err
 	}
-	key := dedupe.Key{Operation: "save-invoice", ID: id} // not the worker's operation name
+	key := dedupe.Key{Operation: "save-invoice", ID: id} // must differ from the worker's operation name
 	message := dedupe.OutboxMessage{To: os.Getenv("QUEUE_URL"), Operation: "send-invoice", Key: id, Body: body}
 	err = pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
 		if err := postgres.SendTx(ctx, client, tx, key, message); err != nil {
@@ -69,6 +69,6 @@ func saveInvoice(ctx context.Context, pool *pgxpool.Pool, client *dedupe.Client,
 	if err != nil && !errors.Is(err, outbox.ErrDuplicate) {
 		return err // safe to retry with the same key
 	}
-	_ = outbox.Flush(ctx, client, key) // sends now; if that fails, the relay sends
+	_ = outbox.Flush(ctx, client, key) // Send now. If this fails, the relay sends the message later.
 	return nil
 }

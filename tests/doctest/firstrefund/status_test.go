@@ -17,7 +17,7 @@ func statusText(ctx context.Context, client *dedupe.Client, key string) (string,
 	switch status.State {
 	case dedupe.StateCompleted:
 		return "We have sent your refund.", nil
-	case dedupe.StateFailed: // No other state allows a new order.
+	case dedupe.StateFailed: // This is the only state in which a new request is safe.
 		return "Your refund was not paid. You can request it again.", nil
 	case dedupe.StateTerminated, dedupe.StatePartial, dedupe.StateDeclined:
 		return "Please contact us.", nil

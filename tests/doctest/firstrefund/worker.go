@@ -43,7 +43,7 @@ func config(bank Bank) consumer.Config {
 	}
 }
 
-var errDisputed = errors.New("the charge is disputed") // Your client returns this for the bank's decline.
+var errDisputed = errors.New("the charge is disputed") // Your client returns this when the bank declines.
 
 func (w refunder) refund(ctx context.Context, downstreamKey string, r Refund) (string, error) {
 	if r.Charge == "" || r.Cents <= 0 { // A missing or misspelled JSON field arrives as zero.

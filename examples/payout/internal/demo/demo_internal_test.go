@@ -93,7 +93,7 @@ func TestServiceRunsWithItsDefaultSettings(t *testing.T) {
 		}
 		mux.HandleFunc("POST /webhooks/bank", payouts.ServeWebhook)
 		mux.HandleFunc("GET /payouts/{id}", payouts.StatusHandler(customerOf))
-		err = payouts.Run(ctx, source, records) // the worker, the outbox relay and the poll
+		err = payouts.Run(ctx, source, records) // runs the worker, the outbox relay and the poller
 		must(t, err)
 
 		for path, want := range map[string]string{
