@@ -17,31 +17,32 @@ import (
 
 const (
 	// maxUnknownSchemeDeliveries limits the deliveries of a message whose stored fingerprint (the hash of its request)
-	// was made with settings that this worker lacks. They are a lease apart, so a rolling deploy has half an hour to
-	// bring a worker with those settings.
+	// was computed with settings that this worker does not have. Deliveries are one lease apart, which by default gives
+	// a rolling deploy half an hour to start a worker with those settings.
 	maxUnknownSchemeDeliveries = 30
-	// unusableRecordTTL is how long a record still counts as unusable after its message was due to return.
+	// unusableRecordTTL is how long a record is still reported as unusable after its message is due for redelivery.
 	unusableRecordTTL = 10 * time.Minute
-	// maxUnusableRecords limits the memory.
+	// maxUnusableRecords caps the number of tracked records to bound memory use.
 	maxUnusableRecords = 1000
 )
 
-// badRecordTracker tracks single records that fail although the store works, for [Health]. A record is
-// unusable if its claim fails, so that no handler starts. An outcome is unwritten if its handler has finished, but
-// the store rejects the write.
+// badRecordTracker tracks individual records that fail while the store is otherwise healthy, so that [Health] can
+// report them. A record is unusable if it cannot be claimed, which prevents its handler from starting. An outcome is
+// unwritten if the handler has finished but the store rejects the write.
 type badRecordTracker struct {
 	mu        sync.Mutex
 	unwritten map[*deliveryTask]failingOutcomeWrite
-	unusable  map[dedupe.Key]time.Time // until when the record counts
+	unusable  map[dedupe.Key]time.Time // when to stop reporting each record
 }
 
-// A failingOutcomeWrite is one that the store keeps rejecting.
+// A failingOutcomeWrite describes an outcome write that the store keeps rejecting.
 type failingOutcomeWrite struct {
-	since, failedAt time.Time // the first and the latest failure
+	since, failedAt time.Time // times of the first and the most recent failure
 	err             error
 }
 
-// trackUnwrittenOutcome is called for each failed write of the outcome, and with nil at the end.
+// trackUnwrittenOutcome records a failed attempt to write the task's outcome. A final call with a nil err clears the
+// entry.
 func (t *deliveryTask) trackUnwrittenOutcome(err error) {
 	if err != nil {
 		t.SuspectStoreOutage()
@@ -57,10 +58,11 @@ func (t *deliveryTask) trackUnwrittenOutcome(err error) {
 	b.unwritten[t] = failingOutcomeWrite{since: cmp.Or(b.unwritten[t].since, now), failedAt: now, err: err}
 }
 
-// nackUnusableRecord nacks a message whose claim fails although the store works. It warns once for each record.
+// nackUnusableRecord nacks a message whose record cannot be claimed even though the store is healthy. It logs one
+// warning per record.
 func (t *deliveryTask) nackUnusableRecord(err error) queue.Settlement {
 	lease, deliveries := t.route.engine.Rules().Lease, t.Message.ReceiveCount
-	if deliveries == 0 { // The broker does not count them.
+	if deliveries == 0 { // The broker does not count deliveries, so estimate them from the message's age.
 		deliveries = int(time.Since(t.Message.SentAt) / lease)
 	}
 	if errors.Is(err, payloadhash.ErrUnknownScheme) && deliveries >= maxUnknownSchemeDeliveries {
@@ -88,13 +90,13 @@ func (b *badRecordTracker) markUnusable(key dedupe.Key, until time.Time) (first 
 	return !known
 }
 
-// expireUnusableLocked forgets the records whose messages have stopped failing here.
+// expireUnusableLocked stops tracking records whose messages have not failed on this worker recently.
 func (b *badRecordTracker) expireUnusableLocked() {
 	now := time.Now()
 	maps.DeleteFunc(b.unusable, func(_ dedupe.Key, until time.Time) bool { return now.After(until) })
 }
 
-// addToStatsLocked adds the bad records of the chosen operations to their stats.
+// addToStatsLocked adds to w the bad records of every operation for which chosen returns true.
 func (b *badRecordTracker) addToStatsLocked(w *Stats, chosen func(operation string) bool) {
 	for key := range b.unusable {
 		if chosen(key.Operation) {

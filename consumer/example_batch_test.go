@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// HandleBatch runs one batch and returns. Use it if your program or its platform does the receiving.
+// HandleBatch processes one batch and returns. Use it if your program or platform receives the messages itself.
 func ExampleConsumer_HandleBatch() {
 	refund := func(_ context.Context, _ *dedupe.Operation, cents int) (string, error) {
 		fmt.Println("refunding", cents)

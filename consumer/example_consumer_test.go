@@ -14,14 +14,14 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// New is for a program that needs the consumer itself, here to check its configuration before it runs.
+// Use New when you need access to the Consumer. This example checks the configuration before running it.
 func ExampleNew() {
 	mails := memqueue.New(memqueue.Config{})
 	mails.Send(memqueue.Message{
 		Attributes: map[string]string{"Idempotency-Key": "user-1"},
 		Body:       []byte(`{"to": "ann@example.com"}`),
 	})
-	ctx, stop := context.WithCancel(context.Background()) // In a program: signal.NotifyContext.
+	ctx, stop := context.WithCancel(context.Background()) // In production, use signal.NotifyContext.
 	defer stop()
 
 	worker, err := consumer.New(consumer.Config{
@@ -48,7 +48,7 @@ func ExampleNew() {
 	// run: <nil>
 }
 
-// A paused worker receives nothing. Pause it while your provider is being maintained.
+// A paused worker receives no messages, which is useful while your provider is down for maintenance.
 func ExampleConsumer_Pause() {
 	mails := memqueue.New(memqueue.Config{})
 	mails.Send(withKey("user-1", `{"to": "ann@example.com"}`))
@@ -69,7 +69,7 @@ func ExampleConsumer_Pause() {
 	// run: <nil>
 }
 
-// A worker is ready only while it receives. It is live unless a restart would help.
+// A worker is ready only while it is receiving messages. It stays live unless it is stuck and needs a restart.
 func ExampleConsumer_Health() {
 	mails := memqueue.New(memqueue.Config{})
 	mails.Send(withKey("user-1", `{"to": "ann@example.com"}`))
@@ -95,7 +95,7 @@ func ExampleConsumer_Health() {
 	// stopped: ready false, live true
 }
 
-// The worker's dedupe client tells whether an operation is done.
+// Use the worker's dedupe client to find out whether an operation has completed.
 func ExampleConsumer_Dedupe() {
 	refund := func(context.Context, string, struct{}) (id string, err error) { return "re_1", nil }
 	cfg := consumer.Config{Operation: "refund", Handler: consumer.Call(refund), Recovery: dedupe.AtMostOnce()}
@@ -109,11 +109,11 @@ func ExampleConsumer_Dedupe() {
 	// completed re_1 <nil>
 }
 
-// A program that only calls HandleBatch has no reconciler. A scheduled Reconcile counts what needs attention.
+// HandleBatch does not run the reconciler, so call Reconcile on a schedule to count the records that need attention.
 func ExampleConsumer_Reconcile() {
 	refund := func(context.Context, string, struct{}) (id string, err error) { return "", errors.New("timeout") }
 	cfg := consumer.Config{Operation: "refund", Handler: consumer.Call(refund), Recovery: dedupe.AtMostOnce()}
-	cfg.Reconciler.ScanInterval = time.Second // A table in memory can be scanned often, and in one piece.
+	cfg.Reconciler.ScanInterval = time.Second // An in-memory table is cheap to scan in full on every pass.
 	worker := deliver(cfg, withKey("order-17", `{}`))
 
 	if err := worker.Reconcile(context.Background()); err != nil {

@@ -16,7 +16,7 @@ import (
 
 type Charge struct{ Customer string }
 
-// lockedBank rejects every charge, and says that it has booked nothing.
+// lockedBank rejects every charge with an error that confirms that no money was moved.
 type lockedBank struct{}
 
 func (lockedBank) Charge(context.Context, string, Charge) (id string, err error) {
@@ -29,7 +29,7 @@ func sendSorry(_ context.Context, customer string) error {
 	return nil
 }
 
-// The handler gives up at its third attempt. The customer is told once the failure is stored.
+// The handler gives up on its third attempt. The customer is notified after the failure has been stored.
 func ExampleIsLastAttempt() {
 	var bank lockedBank
 	charge := func(ctx context.Context, downstreamKey string, c Charge) (string, error) {

@@ -13,9 +13,9 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file has what the short examples share.
+// This file contains helpers shared by the short examples.
 
-// printingConfig has a handler that prints its key.
+// printingConfig returns a Config whose handler prints each message's key and tenant.
 func printingConfig() consumer.Config {
 	return consumer.Config{
 		Operation: "print",
@@ -28,7 +28,7 @@ func printingConfig() consumer.Config {
 	}
 }
 
-// newMailer builds a consumer that sends welcome mails. observe may be nil.
+// newMailer returns a consumer that sends welcome emails. observe may be nil.
 func newMailer(q *memqueue.Queue, observe func(context.Context, consumer.Event)) *consumer.Consumer {
 	c, err := consumer.New(consumer.Config{
 		Operation: "welcome-mail",
@@ -50,7 +50,7 @@ func newMailer(q *memqueue.Queue, observe func(context.Context, consumer.Event))
 
 func withKey(key, body string) memqueue.Message { return withAttributes(body, "Idempotency-Key", key) }
 
-// withAttributes takes pairs of a name and a value.
+// withAttributes returns a message with the given body and attributes, passed as alternating names and values.
 func withAttributes(body string, pairs ...string) memqueue.Message {
 	m := memqueue.Message{Body: []byte(body), Attributes: map[string]string{}}
 	for i := 0; i < len(pairs); i += 2 {
@@ -59,7 +59,7 @@ func withAttributes(body string, pairs ...string) memqueue.Message {
 	return m
 }
 
-// deliver runs the messages one by one, with a queue and a store in memory. It prints how each has ended.
+// deliver processes the messages one at a time with an in-memory queue and store, and prints how each was settled.
 func deliver(cfg consumer.Config, messages ...memqueue.Message) *consumer.Consumer {
 	q := memqueue.New(memqueue.Config{})
 	cfg.Source = q.Source()

@@ -31,7 +31,7 @@ func ExampleProbes() {
 	// /readyz 503 welcome-mail: not receiving
 }
 
-// Several consumers in one process share their probes, and stop together.
+// Several consumers in one process share the probe endpoints and shut down together.
 func ExampleProbes_severalConsumers() {
 	var refunds, mails *consumer.Consumer // Build each with consumer.New.
 	consumers := []*consumer.Consumer{refunds, mails}
@@ -39,7 +39,7 @@ func ExampleProbes_severalConsumers() {
 	mux := http.NewServeMux()
 	mux.Handle("/", consumer.Probes(consumers...))
 	server := &http.Server{Addr: "127.0.0.1:9464", Handler: mux, ReadHeaderTimeout: 5 * time.Second}
-	go func() { _ = server.ListenAndServe() }() // If it fails, so does the liveness probe.
+	go func() { _ = server.ListenAndServe() }() // If the server fails, so does the liveness probe.
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -48,7 +48,7 @@ func ExampleProbes_severalConsumers() {
 	for i, c := range consumers {
 		running.Go(func() {
 			errs[i] = c.Run(ctx)
-			stop() // If a misconfiguration has stopped one consumer, the process must end, or nobody would notice.
+			stop() // Exit if any consumer stops, so that a misconfiguration does not go unnoticed.
 		})
 	}
 	running.Wait()

@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A refund and a mail have the same key and body. Each runs, because each route has its own records.
+// A refund and an email have the same key and body. Both run, because each route has its own records.
 func ExampleRoute() {
 	type Order struct{ ID string }
 

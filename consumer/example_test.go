@@ -20,8 +20,8 @@ type refundReceipt struct {
 	ID string `json:"refund_id"`
 }
 
-// One request that was sent twice is paid once; the second message is skipped. With sqs.Queue
-// and dynamo.Table in place of the two memory packages it is a worker for AWS.
+// A refund request is sent twice but paid only once, because the second message is skipped. To run this worker on AWS,
+// replace the in-memory queue and store with sqs.Queue and dynamo.Table.
 func Example() {
 	queue := memqueue.New(memqueue.Config{})
 	request := memqueue.Message{

@@ -22,35 +22,37 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Config says what to check.
+// Config describes the worker deployment to check.
 type Config struct {
 	Worker         *queueflags.WorkerSettings
 	Store          store.Store
 	Table          string
 	DynamoDB       *dynamodb.Client // nil if the store is not DynamoDB
-	LambdaFunction string           // the name of the worker's function on Lambda, if any
+	LambdaFunction string           // the name of the worker's Lambda function, if any
 	Lambda         *lambda.Client
 
-	Dedupe dedupe.Config // the worker's
+	Dedupe dedupe.Config // the worker's dedupe settings
 
-	// CommandLine returns a command to paste, with the flags that chose the table.
+	// CommandLine formats a claimonce command for the user to paste, including the flags that select the current table.
 	CommandLine func(name string, args ...string) string
 
-	// The attributes that the sample checks. Without KeyAttribute, the key may be anywhere.
+	// The names of the attributes to check in sampled messages. If KeyAttribute is empty, a missing key attribute is
+	// not an error, because the worker may read the key from elsewhere.
 	KeyAttribute, TenantAttribute, CreatedAtAttribute string
 
-	SampleMessages bool // also check some messages
-	AsWorker       bool // the credentials are the worker's, which needs more permissions than an operator
+	SampleMessages bool // also check a sample of real messages
+	AsWorker       bool // running with the worker's credentials, which need more permissions than an operator's
 }
 
-// A checker is one run of the doctor. It changes no record and deletes no message, so it is safe in production.
+// A checker holds the state of one doctor run. It never modifies records or deletes messages, so it is safe to run in
+// production.
 type checker struct {
 	Config
 	Report
 }
 
-// Run implements "claimonce doctor": it checks a worker's queue, store and permissions for mistakes in their setup. It
-// carries on after a problem, so that one run reports them all. An error means that it could not finish.
+// Run implements "claimonce doctor", which checks a worker's queue, store and permissions for setup mistakes. It
+// continues after finding a problem, so that one run reports them all. It returns an error only if ctx is done.
 func Run(ctx context.Context, cfg Config) (Report, error) {
 	c := &checker{Config: cfg}
 	c.run(ctx)
@@ -69,14 +71,15 @@ func (c *checker) run(ctx context.Context) {
 		c.addErrors(err)
 		return
 	}
-	defer func() { _ = source.Close(context.WithoutCancel(ctx)) }() // Sampled messages return anyway.
+	// The error can be ignored, because sampled messages are redelivered even if Close fails.
+	defer func() { _ = source.Close(context.WithoutCancel(ctx)) }()
 	cons, err := consumer.New(c.stubConsumerConfig(source))
 	if err != nil {
 		c.addErrors(err)
 		return
 	}
 	err = cons.Check(ctx)
-	c.addErrors(cmp.Or(errors.Unwrap(err), err)) // The outer error only names the stub consumer.
+	c.addErrors(cmp.Or(errors.Unwrap(err), err)) // The outer error adds only the stub consumer's name.
 	if c.Worker.Queue == "" {
 		c.checkKafka(ctx)
 	}
@@ -91,9 +94,9 @@ func (c *checker) run(ctx context.Context) {
 	}
 }
 
-// stubConsumerConfig returns the settings of a consumer that never runs. It lets the doctor reuse the worker's own
-// startup checks, without having the worker's handler. It is a job, so those checks demand only what every worker
-// needs. checkStore notes what other handlers would lack.
+// stubConsumerConfig returns the configuration of a consumer that is never run. It lets doctor reuse the worker's
+// startup checks without access to the worker's handler. The stub handler is a Job, so the checks require only what
+// every worker needs. checkStore warns about the additional requirements of other handlers.
 func (c *checker) stubConsumerConfig(source queue.Source) consumer.Config {
 	cfg := consumer.Config{Source: source, Store: c.Store, Dedupe: c.Dedupe, Logger: slog.New(slog.DiscardHandler)}
 	if c.KeyAttribute != "" { // The source must not unwrap a sampled message that has this attribute.
@@ -129,8 +132,8 @@ func (c *checker) openSource(ctx context.Context) (queue.Source, error) {
 	return source, err
 }
 
-// checkClockSkew compares this machine's clock with the store's. A worker cannot tell which of them is wrong, so it
-// takes over a dead worker's claim only when that has expired by both.
+// checkClockSkew compares the local clock with the store's. Skew delays takeovers: a worker cannot tell which clock is
+// wrong, so it takes over a dead worker's claim only after the lease has expired according to both.
 func (c *checker) checkClockSkew(margin time.Duration) {
 	clockSkew := c.Store.Describe().ClockSkew
 	if clockSkew == nil {
@@ -152,7 +155,7 @@ type Report struct {
 
 // A Finding is a problem and its fix.
 type Finding struct {
-	IsError bool   `json:"is_error"` // false for a mere note
+	IsError bool   `json:"is_error"` // false for a warning
 	Problem string `json:"problem"`
 	Fix     string `json:"fix,omitempty"`
 }
@@ -176,11 +179,11 @@ func (c *checker) addErrors(err error) {
 	if err == nil {
 		return
 	}
-	// Every finding is about the configuration, so none needs to say so.
+	// Strip the ErrMisconfigured prefix, which is redundant in a report about configuration.
 	whole := strings.ReplaceAll(err.Error(), dedupe.ErrMisconfigured.Error()+": ", "")
 	for _, problem := range splitProblems(whole) {
 		cause := problem
-		if c.Worker.Queue != "" { // AWS errors with the same cause differ in their request ids.
+		if c.Worker.Queue != "" { // Compare root causes, because each AWS error has its own request ID.
 			cause = cmp.Or(rootCauseOf(problem, err), problem)
 		}
 		c.addErrorFindingIf(problem != "" && !c.hasFinding(cause), problem, "")

@@ -19,8 +19,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A topicSource limits the worker's startup check to what the doctor's credentials can show. Kafka reports the ACLs of
-// the caller, and an operator's differ from a worker's.
+// A topicSource wraps a Kafka source to limit its startup check to what doctor can verify with its credentials. Kafka
+// reports only the caller's ACLs, and an operator's ACLs differ from a worker's.
 type topicSource struct {
 	*kafka.Source
 
@@ -28,8 +28,9 @@ type topicSource struct {
 }
 
 func (c *checker) openTopic() topicSource {
-	cfg := c.Worker.KafkaConfig(cmp.Or(c.Worker.Kafka.Group, "claimonce-doctor")) // It never joins.
-	cfg.Logger = slog.New(slog.DiscardHandler)                                    // checkKafka has the same warnings.
+	cfg := c.Worker.KafkaConfig(cmp.Or(c.Worker.Kafka.Group, "claimonce-doctor")) // The group is never joined.
+	// Discard the source's warnings, because checkKafka reports the same problems.
+	cfg.Logger = slog.New(slog.DiscardHandler)
 	return topicSource{kafka.Topic(c.Worker.Kafka.Topics[0], cfg), &c.Config}
 }
 
@@ -44,12 +45,12 @@ func (s topicSource) Describe() queue.Capabilities {
 func (s topicSource) maxRedeliveryAge(ctx context.Context) (time.Duration, error) {
 	age, err := s.Source.Describe().MaxRedeliveryAge(ctx)
 	if !s.cfg.AsWorker && errors.Is(err, queue.ErrMisconfigured) {
-		return 0, nil // checkTopicSettings says what was not checked.
+		return 0, nil // checkTopicSettings warns that the retention was not checked.
 	}
 	return age, err
 }
 
-// keepRelevant leaves out the ACLs of a user or a group that is not the worker's.
+// keepRelevant filters out the ACL failures in checkErr that concern a user or group other than the worker's.
 func (s topicSource) keepRelevant(checkErr error) error {
 	failures, ok := errors.AsType[*kafkatopic.CheckError](checkErr)
 	if !ok {
@@ -71,7 +72,8 @@ func (c *Config) allTopics() []string {
 	return append(slices.Clone(c.Worker.Kafka.Topics), c.Worker.DeadLetterQueue)
 }
 
-// checkKafka adds to the worker's own check, and says what neither of them could see.
+// checkKafka checks the topic settings and group offsets, supplementing the worker's startup check. It also records
+// which checks had to be skipped.
 func (c *checker) checkKafka(ctx context.Context) {
 	client, err := c.Worker.Kafka.NewClient()
 	if err != nil {
@@ -83,7 +85,7 @@ func (c *checker) checkKafka(ctx context.Context) {
 	defer cancel()
 	hasFailed := slices.ContainsFunc(c.Findings, func(f Finding) bool { return f.IsError })
 	err = errors.Join(c.checkTopicSettings(ctx, client), c.checkGroupOffsets(ctx, client))
-	if !hasFailed { // Otherwise the worker's check has most likely named the cause.
+	if !hasFailed { // If the startup check failed, it most likely reported the same cause.
 		c.addErrors(err)
 	}
 	if c.AsWorker {
@@ -114,7 +116,8 @@ func (c *checker) checkTopicSettings(ctx context.Context, client *kgo.Client) er
 	return nil
 }
 
-// checkGroupOffsets finds a new or misspelled group, which would repeat the work of the consumer that it replaces.
+// checkGroupOffsets warns if the consumer group has no committed offsets. A new or misspelled group reads from the
+// start of the topic, so it would repeat the work of the consumer that it replaces.
 func (c *checker) checkGroupOffsets(ctx context.Context, client *kgo.Client) error {
 	group := c.Worker.Kafka.Group
 	if group == "" {

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
 )
 
-// checkLambda compares a Lambda function's timeout and its event source mappings with the queue.
+// checkLambda checks the Lambda function's timeout and event source mappings against the queue's settings.
 func (c *checker) checkLambda(ctx context.Context, queue sqsconfig.QueueAttributes) {
 	timeout, mappings, err := c.readLambdaConfig(ctx)
 	if err != nil {
@@ -64,7 +64,8 @@ func (c *checker) readLambdaConfig(
 	return secondsToDuration(f.Timeout), mappings, nil
 }
 
-// checkLambdaTimeouts follows package onlambda and
+// checkLambdaTimeouts checks the function timeout and the visibility timeout against the requirements of package
+// onlambda and the recommendations in
 // https://docs.aws.amazon.com/lambda/latest/dg/services-sqs-configure.html.
 func (c *checker) checkLambdaTimeouts(timeout, window, visibility time.Duration) {
 	const minTimeout, advised = 10 * time.Second, 30 * time.Second
@@ -74,10 +75,10 @@ func (c *checker) checkLambdaTimeouts(timeout, window, visibility time.Duration)
 			"each invocation fails", timeout), fix)
 	c.addWarningFindingIf(timeout >= minTimeout && timeout < advised,
 		fmt.Sprintf("the function's timeout is only %v, and handlers are cut off 7 s before it", timeout), fix)
-	const visibilityFactor = 6 // as AWS advises
+	const visibilityFactor = 6 // recommended by AWS
 	enough := visibilityFactor*timeout + window
 	if timeout < minTimeout {
-		enough = visibilityFactor*advised + window // The advice must still hold after the fix above.
+		enough = visibilityFactor*advised + window // Assume that the function timeout is raised as advised above.
 	}
 	fix = fmt.Sprintf("set VisibilityTimeout to %.0f s", enough.Seconds())
 	c.addErrorFindingIf(visibility < timeout,
@@ -90,7 +91,8 @@ func (c *checker) checkLambdaTimeouts(timeout, window, visibility time.Duration)
 		fix)
 }
 
-// checkEventSourceMapping follows https://docs.aws.amazon.com/lambda/latest/dg/services-sqs-errorhandling.html and
+// checkEventSourceMapping checks that a mapping is enabled, has no filter, and reports partial batch failures. See
+// https://docs.aws.amazon.com/lambda/latest/dg/services-sqs-errorhandling.html and
 // https://docs.aws.amazon.com/lambda/latest/dg/with-sqs-filtering.html.
 func (c *checker) checkEventSourceMapping(m types.EventSourceMappingConfiguration) {
 	c.addErrorFindingIf(!isMappingEnabled(m), "the mapping is disabled: messages wait until they expire",

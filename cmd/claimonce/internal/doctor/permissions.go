@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
 )
 
-// callTimeout is needed because the SDK waits forever on a dead connection.
+// callTimeout bounds network calls, because the AWS SDK would otherwise wait forever on a dead connection.
 const callTimeout = 10 * time.Second
 
 const (
@@ -21,7 +21,8 @@ const (
 	textOnlyJobs       = "only a Job under AtLeastOnce can run, and nobody can list what needs attention"
 )
 
-// reportIfDenied reports whether a call lacked a permission, and adds one finding per permission.
+// reportIfDenied reports whether err was caused by a missing permission. If so, it adds a finding, unless the same one
+// has already been added.
 func (c *checker) reportIfDenied(err error, isError bool, on, consequence string) bool {
 	permission := awsclient.MissingPermission(err)
 	problem := fmt.Sprintf("%s is denied on %s: %s", permission, on, consequence)
@@ -39,7 +40,7 @@ func (c *checker) reportIfDenied(err error, isError bool, on, consequence string
 	return true
 }
 
-// reportIfTableDenied is reportIfDenied for the table calls that every worker makes.
+// reportIfTableDenied is like reportIfDenied, for a table permission that every worker requires.
 func (c *checker) reportIfTableDenied(err error, operation string) bool {
 	on := "the table " + c.Table
 	if len(c.Worker.Operations) > 1 {
@@ -48,8 +49,8 @@ func (c *checker) reportIfTableDenied(err error, operation string) bool {
 	return c.reportIfDenied(err, true, on, textNeededByWorker)
 }
 
-// checkDescribePermissions checks the two optional permissions to describe the table.
-// A worker's own check only logs them, and a TTL that is off.
+// checkDescribePermissions checks the optional DescribeTable and DescribeTimeToLive permissions and returns false if
+// either is denied. It also warns if TTL is disabled. The worker's startup check only logs these problems.
 func (c *checker) checkDescribePermissions(ctx context.Context) bool {
 	if c.DynamoDB == nil {
 		c.markChecked("the table " + c.Table)
@@ -70,9 +71,9 @@ func (c *checker) checkDescribePermissions(ctx context.Context) bool {
 	return true
 }
 
-// checkSQSPermissions tests permissions without touching a message. It makes calls with values that SQS must reject,
-// such as 11 messages or a delay of 901 s. If SQS denies access, the permission is missing. Any other error proves
-// little, because SQS may check the values first.
+// checkSQSPermissions tests permissions without touching any messages, by making calls with invalid arguments such as a
+// batch size of 11 or a delay of 901 seconds. An access-denied error shows that the permission is missing. Any other
+// error is inconclusive, because SQS may validate arguments before it checks permissions.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html
 func (c *checker) checkSQSPermissions(ctx context.Context, url, deadURL string) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)

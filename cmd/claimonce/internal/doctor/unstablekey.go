@@ -8,20 +8,20 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// An idempotency key must stay the same when its producer retries. A key that was copied from a trace, request or
-// message id does not, so the retry would take effect again. This file detects such keys in sampled messages.
+// An idempotency key must stay the same when the producer retries. A key copied from a trace, request or message ID
+// changes with each attempt, so a retry would repeat the side effect. This file detects such keys in sampled messages.
 
-// An idStability is how long an id stays the same, as far as its name tells.
+// An idStability is a guess, based on an ID's name, at whether the ID stays the same when the producer retries.
 type idStability int
 
 const (
-	lifetimeStable          idStability = iota // as far as anybody can tell
-	lifetimeMaybePerAttempt                    // it depends on the producer
-	lifetimePerAttempt                         // a producer's retry has a new id
+	lifetimeStable          idStability = iota // nothing suggests that the ID changes
+	lifetimeMaybePerAttempt                    // some producers generate a new ID for each attempt
+	lifetimePerAttempt                         // every attempt has a new ID
 )
 
-// findShortLivedIDWithKey finds a short-lived id, such as a trace id, that contains the key.
-// own names the key's attributes.
+// findShortLivedIDWithKey searches m for a short-lived ID, such as a trace ID, that contains key. It skips the
+// attributes listed in own, which carry the key itself.
 func findShortLivedIDWithKey(m *queue.Message, key string, own ...string) (name string, lifetime idStability) {
 	if key == "" {
 		return "", lifetimeStable
@@ -42,8 +42,8 @@ func findShortLivedIDWithKey(m *queue.Message, key string, own ...string) (name 
 	return name, lifetime
 }
 
-// guessIDLifetime knows the names that libraries and brokers use.
-// A business name, such as refund_request_id, is stable.
+// guessIDLifetime classifies an ID by matching its attribute name against names that libraries and brokers commonly
+// use. Application-specific names, such as refund_request_id, are assumed to be stable.
 func guessIDLifetime(name string) idStability {
 	name = strings.Map(func(r rune) rune {
 		if unicode.IsLetter(r) || unicode.IsDigit(r) {
@@ -72,8 +72,8 @@ func guessIDLifetime(name string) idStability {
 	return lifetimeStable
 }
 
-// containsKey reports whether value is the key or has it as a part, as in 00-TRACE-SPAN-01.
-// A short key must match whole.
+// containsKey reports whether value equals key or contains it as a delimited segment, like TRACE in 00-TRACE-SPAN-01. A
+// short key must match the entire value.
 func containsKey(value, key string) bool {
 	const shortestPart = 8
 	if value == key {

@@ -1,2 +1,2 @@
-// Package queueflags finds a worker's queue or topic, and its dead letters, from command-line flags.
+// Package queueflags resolves command-line flags to a worker's queue or topic and its dead-letter destination.
 package queueflags

@@ -22,10 +22,10 @@ import (
 
 const mechanismIAM = "AWS_MSK_IAM"
 
-// ErrNeedsTLS means that a password would leave this machine unencrypted.
+// ErrNeedsTLS is returned when a password would be used over an unencrypted connection to a remote host.
 var ErrNeedsTLS = errors.New("--sasl-user would expose the password on its way to another machine: add --tls")
 
-// UsesIAM reports whether the login needs AWSCredentials.
+// UsesIAM reports whether the SASL mechanism is AWS_MSK_IAM, which requires AWSCredentials.
 func (k *KafkaFlags) UsesIAM() bool { return strings.EqualFold(k.SASLMechanism, mechanismIAM) }
 
 func (k *KafkaFlags) usesTLS() bool {
@@ -49,7 +49,8 @@ func (k *KafkaFlags) validateLogin() error {
 	return nil
 }
 
-// LoadCredentials reads the certificates, and makes sure that a user has a password. Call ValidateConnection first.
+// LoadCredentials reads the certificate files and checks that Password is set if User is. Call ValidateConnection
+// first.
 func (k *KafkaFlags) LoadCredentials() error {
 	if k.User != "" && k.Password == "" {
 		return errors.New("--sasl-user needs a password: set CLAIMONCE_KAFKA_PASSWORD")
@@ -87,7 +88,7 @@ func (k *KafkaFlags) clientOptions() (opts []kgo.Opt) {
 	return append(opts, k.ExtraOpts...)
 }
 
-// mechanism returns nil if the name is unknown.
+// mechanism returns the configured SASL mechanism, or nil if its name is not recognized.
 func (k *KafkaFlags) mechanism() sasl.Mechanism {
 	switch strings.ToUpper(k.SASLMechanism) {
 	case "", "PLAIN":
@@ -102,7 +103,8 @@ func (k *KafkaFlags) mechanism() sasl.Mechanism {
 	return nil
 }
 
-// retrieveIAMAuth runs at each login, because a console can outlive a role's credentials.
+// retrieveIAMAuth returns the current AWS credentials. It is called on every authentication, because a role's temporary
+// credentials can expire while the console is running.
 func (k *KafkaFlags) retrieveIAMAuth(ctx context.Context) (saslaws.Auth, error) {
 	c, err := k.AWSCredentials.Retrieve(ctx)
 	return saslaws.Auth{AccessKey: c.AccessKeyID, SecretKey: c.SecretAccessKey, SessionToken: c.SessionToken}, err
@@ -116,7 +118,8 @@ func isRemoteAddress(address string) bool {
 	return host != "localhost" && !net.ParseIP(host).IsLoopback()
 }
 
-// dialLocalOnly checks every connection, because a local broker can name brokers on other machines.
+// dialLocalOnly dials address only if it resolves to a loopback address. Validating --brokers is not enough, because a
+// local broker can advertise brokers on other hosts.
 func dialLocalOnly(ctx context.Context, network, address string) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: 10 * time.Second, Control: func(_, resolved string, _ syscall.RawConn) error {
 		if isRemoteAddress(resolved) {
