@@ -81,7 +81,7 @@ func ExampleConsumer_Health() {
 		fmt.Printf("%s: ready %v, live %v\n", when, h.Ready(), h.Live())
 	}
 	worker = newMailer(mails, func(context.Context, consumer.Event) {
-		show("at work")
+		show("running")
 		stop()
 	})
 
@@ -91,7 +91,7 @@ func ExampleConsumer_Health() {
 	show("stopped")
 	// Output:
 	// mail to ann@example.com
-	// at work: ready true, live true
+	// running: ready true, live true
 	// stopped: ready false, live true
 }
 
@@ -120,9 +120,9 @@ func ExampleConsumer_Reconcile() {
 		log.Fatal(err)
 	}
 	if backlog := worker.Health().Backlog; backlog.Fresh() {
-		fmt.Println("left to operators:", backlog.NeedsOperator)
+		fmt.Println("waiting for an operator:", backlog.NeedsOperator)
 	}
 	// Output:
 	// nacked
-	// left to operators: 1
+	// waiting for an operator: 1
 }

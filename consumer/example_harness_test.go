@@ -22,7 +22,7 @@ func printingConfig() consumer.Config {
 		Recovery:  dedupe.AtLeastOnce(),
 		Handler: consumer.Job(func(ctx context.Context, _ struct{}) error {
 			key := consumer.KeyFromContext(ctx)
-			fmt.Printf("running the key %q of the tenant %q\n", key.ID, key.Tenant)
+			fmt.Printf("handling key %q for tenant %q\n", key.ID, key.Tenant)
 			return nil
 		}),
 	}

@@ -34,7 +34,7 @@ func Example() {
 	defer stop()
 	pay := func(ctx context.Context, op *dedupe.Operation, r refundRequest) (refundReceipt, error) {
 		id, err := dedupe.Step(ctx, op, "refund", func(_ context.Context, downstreamKey string) (string, error) {
-			fmt.Printf("paying %d back for %s, with a key of %d characters\n", r.Amount, r.Charge, len(downstreamKey))
+			fmt.Printf("refunding %d for %s, with a key of %d characters\n", r.Amount, r.Charge, len(downstreamKey))
 			return "re_1", nil
 		})
 		return refundReceipt{ID: id}, err
@@ -57,7 +57,7 @@ func Example() {
 		fmt.Println(err)
 	}
 	// Output:
-	// paying 4200 back for ch_42, with a key of 36 characters
+	// refunding 4200 for ch_42, with a key of 36 characters
 	// acked, skipped: false
 	// acked, skipped: true
 }

@@ -150,7 +150,7 @@ func TestLookupsNeedASourceWithAName(t *testing.T) {
 	cfg := refunder(memqueue.New(memqueue.Config{}), "", &fakeBank{})
 	cfg.Operation, cfg.Store = "refund", memstore.New()
 	if _, err := consumer.New(cfg); err == nil ||
-		!strings.Contains(err.Error(), "name the queue in Dedupe.ReconcileGroup") {
+		!strings.Contains(err.Error(), "set Dedupe.ReconcileGroup to the queue's name") {
 		t.Errorf("got %v, want an error that asks for a name", err)
 	}
 	cfg.Dedupe.ReconcileGroup = "refunds"

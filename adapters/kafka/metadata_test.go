@@ -167,8 +167,8 @@ func TestWindowMustOutliveTheTopic(t *testing.T) {
 			24 * time.Hour,
 			"must exceed the longest redelivery of 10 days",
 		},
-		"unlimited": {map[string]string{"retention.ms": "-1"}, 0, "messages can come back forever"},
-		"compacted": {map[string]string{"cleanup.policy": "compact"}, 0, "messages can come back forever"},
+		"unlimited": {map[string]string{"retention.ms": "-1"}, 0, "messages can be redelivered indefinitely"},
+		"compacted": {map[string]string{"cleanup.policy": "compact"}, 0, "messages can be redelivered indefinitely"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

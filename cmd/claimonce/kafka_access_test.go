@@ -70,11 +70,11 @@ func TestDoctorChecksTheWorkersACLsOnlyOnRequest(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		c := openSecuredCluster(h)
 		doctor := "doctor " + c.flags
-		wantTexts(t, h.does(doctor, exitFailed), "may not see the topic refunds")
+		wantTexts(t, h.does(doctor, exitFailed), "not authorized to describe the topic refunds")
 		c.grant("refunds", kadm.OpDescribe, kadm.OpDescribeConfigs)
 		c.grant("refunds.dead", kadm.OpDescribe, kadm.OpDescribeConfigs)
 		h.wantSays(doctor, "(--as-worker)", "(--group)")
-		h.wantSays(doctor+" --group shop", "may not see the group shop")
+		h.wantSays(doctor+" --group shop", "not authorized to describe the group shop")
 
 		doctor += " --as-worker"
 		wantTexts(t, h.does(doctor, exitFailed), "the worker cannot READ", "the worker cannot WRITE")
@@ -113,14 +113,14 @@ func TestContradictoryLoginFlagsAreRejected(t *testing.T) {
 		} {
 			command += " -o refund "
 			for flags, want := range map[string]string{
-				"--tls-cert ann.pem":                           "give both",
-				"--tls-key ann.key":                            "give both",
+				"--tls-cert ann.pem":                           "needs both",
+				"--tls-key ann.key":                            "needs both",
 				"--tls-cert none --tls-key none":               "--tls-cert and --tls-key: open none",
 				"--tls-ca none":                                "--tls-ca: open none",
 				"--tls-ca go.mod":                              "no PEM certificate",
 				"--sasl-mechanism GSSAPI":                      "or AWS_MSK_IAM",
 				"--sasl-mechanism PLAIN":                       "needs --sasl-user",
-				"--sasl-mechanism AWS_MSK_IAM --sasl-user ann": "leave out --sasl-user",
+				"--sasl-mechanism AWS_MSK_IAM --sasl-user ann": "omit --sasl-user",
 				"--sasl-user ann":                              "CLAIMONCE_KAFKA_PASSWORD",
 			} {
 				wantTexts(t, h.does(command+"--brokers localhost:1 --topic t "+flags, exitUsage), want)

@@ -61,7 +61,7 @@ func TestRedriveOnKafka(t *testing.T) {
 		}
 		out := h.does("doctor -o refund --topic nor --dead-letters none --sample --brokers "+brokers, exitFailed)
 		if !strings.Contains(out, "the topic nor: UNKNOWN") ||
-			!strings.Contains(out, "the topic none: UNKNOWN") || strings.Contains(out, "cannot be read") {
+			!strings.Contains(out, "the topic none: UNKNOWN") || strings.Contains(out, "cannot read") {
 			t.Errorf("got %s, want both missing topics", out)
 		}
 		line := "redrive -o refund --brokers " + brokers + " --topic refunds --dead-letters refunds.dead"

@@ -62,7 +62,8 @@ func (s topicSource) keepRelevant(checkErr error) error {
 	case s.cfg.AsWorker:
 		return errors.Join(failures.Topics, failures.TopicACLs)
 	case errors.Is(failures.Topics, kerr.TopicAuthorizationFailed):
-		return fmt.Errorf("this user may not see the topic %s: check the names, and grant it DESCRIBE on each; %s",
+		return fmt.Errorf("this user is not authorized to describe the topic %s: "+
+			"check the names, and grant the user DESCRIBE on each; %s",
 			strings.Join(s.cfg.allTopics(), " or "), kafkatopic.SeeACLs)
 	}
 	return failures.Topics
@@ -98,7 +99,7 @@ func (c *checker) checkKafka(ctx context.Context) {
 func (c *checker) checkTopicSettings(ctx context.Context, client *kgo.Client) error {
 	settings, err := kafkatopic.ReadSettings(ctx, client, c.allTopics()...)
 	if err != nil {
-		return fmt.Errorf("the topics' settings cannot be read: %w", err)
+		return fmt.Errorf("cannot read the topic settings: %w", err)
 	}
 	for _, topic := range c.allTopics() {
 		if settings[topic].Reported {
@@ -127,16 +128,17 @@ func (c *checker) checkGroupOffsets(ctx context.Context, client *kgo.Client) err
 	commits, err := kadm.NewClient(client).FetchOffsets(ctx, group)
 	switch err = cmp.Or(err, commits.Error()); {
 	case errors.Is(err, kerr.GroupAuthorizationFailed):
-		c.addWarningFindingIf(!c.AsWorker, "this user may not see the group "+group+", so it was not checked",
+		c.addWarningFindingIf(!c.AsWorker,
+			"this user is not authorized to describe the group "+group+", so it was not checked",
 			"check its name, and grant this user DESCRIBE on it")
 		return nil
 	case err != nil && !errors.Is(err, kerr.GroupIDNotFound):
-		return fmt.Errorf("the offsets of the group %s cannot be read: %w", group, err)
+		return fmt.Errorf("cannot read the offsets of the group %s: %w", group, err)
 	}
 	for _, topic := range c.Worker.Kafka.Topics {
 		c.addWarningFindingIf(len(commits[topic]) == 0,
 			fmt.Sprintf("the group %s has no offsets for the topic %s, so it reads from the start", group, topic),
-			"if another consumer has handled those records, keep its group, or they run again")
+			"if another consumer has already processed those records, reuse its group, or they will run again")
 	}
 	c.markChecked("the group " + group)
 	return nil

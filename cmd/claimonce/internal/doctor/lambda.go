@@ -18,9 +18,9 @@ import (
 func (c *checker) checkLambda(ctx context.Context, queue sqsconfig.QueueAttributes) {
 	timeout, mappings, err := c.readLambdaConfig(ctx)
 	if err != nil {
-		c.addErrorFindingIf(true, fmt.Sprintf("the function %s cannot be checked: %v", c.LambdaFunction, err),
+		c.addErrorFindingIf(true, fmt.Sprintf("cannot check the function %s: %v", c.LambdaFunction, err),
 			"check its name and "+
-				"region, and that you may call lambda:GetFunctionConfiguration and lambda:ListEventSourceMappings")
+				"region, and that you can call lambda:GetFunctionConfiguration and lambda:ListEventSourceMappings")
 		return
 	}
 	c.markChecked("the function " + c.LambdaFunction + " and its mapping")
@@ -35,10 +35,10 @@ func (c *checker) checkLambda(ctx context.Context, queue sqsconfig.QueueAttribut
 			c.checkEventSourceMapping(m)
 		}
 		c.addErrorFindingIf(source != arn && isMappingEnabled(m), fmt.Sprintf("the function also gets events from %q: "+
-			"it rejects all but those of its own queue", source), "give each queue a function of its own")
+			"it rejects events from any queue but its own", source), "use a separate function for each queue")
 	}
-	c.addErrorFindingIf(!mapped, "no event source mapping leads from the queue to the function",
-		"create one; if it leads to an alias, pass --function NAME:ALIAS")
+	c.addErrorFindingIf(!mapped, "no event source mapping connects the queue to the function",
+		"create one; if the mapping targets an alias, pass --function NAME:ALIAS")
 	c.checkLambdaTimeouts(timeout, window, queue.Duration(sqstypes.QueueAttributeNameVisibilityTimeout))
 }
 
@@ -72,9 +72,9 @@ func (c *checker) checkLambdaTimeouts(timeout, window, visibility time.Duration)
 	fix := "set the function's timeout to 30 s or more"
 	c.addErrorFindingIf(timeout < minTimeout,
 		fmt.Sprintf("the function's timeout of %v leaves no time to record outcomes: "+
-			"each invocation fails", timeout), fix)
+			"every invocation will fail", timeout), fix)
 	c.addWarningFindingIf(timeout >= minTimeout && timeout < advised,
-		fmt.Sprintf("the function's timeout is only %v, and handlers are cut off 7 s before it", timeout), fix)
+		fmt.Sprintf("the function's timeout is only %v, and handlers are canceled 7 s before it expires", timeout), fix)
 	const visibilityFactor = 6 // recommended by AWS
 	enough := visibilityFactor*timeout + window
 	if timeout < minTimeout {
@@ -82,11 +82,13 @@ func (c *checker) checkLambdaTimeouts(timeout, window, visibility time.Duration)
 	}
 	fix = fmt.Sprintf("set VisibilityTimeout to %.0f s", enough.Seconds())
 	c.addErrorFindingIf(visibility < timeout,
-		fmt.Sprintf("the queue hides a message for %v, but the function may run for %v: "+
-			"Lambda does not support that", visibility, timeout), fix)
+		fmt.Sprintf("the queue's visibility timeout is %v, but the function may run for %v: "+
+			"Lambda requires a visibility timeout at least as long as the function's timeout",
+			visibility, timeout), fix)
 	c.addWarningFindingIf(visibility >= timeout && visibility < enough,
-		fmt.Sprintf("the queue hides a message for only %v: "+
-			"AWS advises six timeouts plus the batching window, so that Lambda can retry a throttled batch",
+		fmt.Sprintf("the queue's visibility timeout is only %v: "+
+			"AWS recommends six times the function's timeout plus the batching window, "+
+			"so that Lambda can retry a throttled batch",
 			visibility),
 		fix)
 }
@@ -98,7 +100,7 @@ func (c *checker) checkEventSourceMapping(m types.EventSourceMappingConfiguratio
 	c.addErrorFindingIf(!isMappingEnabled(m), "the mapping is disabled: messages wait until they expire",
 		"enable the mapping")
 	c.addErrorFindingIf(m.FilterCriteria != nil && len(m.FilterCriteria.Filters) > 0,
-		"the mapping has a filter: Lambda deletes other messages, and leaves no dead letter",
+		"the mapping has a filter: Lambda deletes non-matching messages without dead-lettering them",
 		"remove FilterCriteria, and skip messages in your code")
 	c.addWarningFindingIf(!slices.Contains(m.FunctionResponseTypes, types.FunctionResponseTypeReportBatchItemFailures),
 		"the mapping lacks ReportBatchItemFailures: no message is lost, but each retry makes Lambda poll less",

@@ -18,7 +18,7 @@ const callTimeout = 10 * time.Second
 
 const (
 	textNeededByWorker = "a worker cannot run without it"
-	textOnlyJobs       = "only a Job under AtLeastOnce can run, and nobody can list what needs attention"
+	textOnlyJobs       = "only a Job under AtLeastOnce can run, and operations that need attention cannot be listed"
 )
 
 // reportIfDenied reports whether err was caused by a missing permission. If so, it adds a finding, unless the same one
@@ -63,7 +63,7 @@ func (c *checker) checkDescribePermissions(ctx context.Context) bool {
 	describeDenied := c.reportIfDenied(err, false, on, "its keys and index were not checked")
 	ttl, err := c.DynamoDB.DescribeTimeToLive(ctx, &dynamodb.DescribeTimeToLiveInput{TableName: &c.Table})
 	c.addWarningFindingIf(err == nil && ddbinspect.IsTTLOff(ttl.TimeToLiveDescription),
-		"the table's TTL is off, so expired records stay", c.CommandLine("table", "create"))
+		"the table's TTL is off, so expired records are never deleted", c.CommandLine("table", "create"))
 	if c.reportIfDenied(err, false, on, "its TTL was not checked") || describeDenied {
 		return false
 	}
@@ -98,5 +98,6 @@ func (c *checker) checkSQSPermissions(ctx context.Context, url, deadURL string) 
 	_, err = c.Worker.SQS.SendMessage(ctx, &awssqs.SendMessageInput{
 		QueueUrl: &deadURL, MessageBody: aws.String("\x01"), DelaySeconds: 901,
 	})
-	c.reportIfDenied(err, false, "its dead-letter queue", "SQS must move each dead letter, which then has no reason")
+	c.reportIfDenied(err, false, "its dead-letter queue",
+		"messages are dead-lettered only by the redrive policy, with no reason attached")
 }

@@ -27,7 +27,7 @@ func findShortLivedIDWithKey(m *queue.Message, key string, own ...string) (name 
 		return "", lifetimeStable
 	}
 	if m.ID == key {
-		return "the broker's id of the message", lifetimePerAttempt
+		return "the broker's message ID", lifetimePerAttempt
 	}
 	for _, a := range m.Attributes {
 		if slices.ContainsFunc(own, func(o string) bool { return strings.EqualFold(o, a.Name) }) ||

@@ -58,7 +58,7 @@ func TestTwinsOfTheKey(t *testing.T) {
 		}
 	}
 	name, got := findShortLivedIDWithKey(&queue.Message{ID: uuid}, uuid, "", "")
-	if got != lifetimePerAttempt || name != "the broker's id of the message" {
+	if got != lifetimePerAttempt || name != "the broker's message ID" {
 		t.Errorf("the broker's own id: got %q, %d", name, got)
 	}
 }

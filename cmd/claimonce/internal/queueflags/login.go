@@ -23,7 +23,7 @@ import (
 const mechanismIAM = "AWS_MSK_IAM"
 
 // ErrNeedsTLS is returned when a password would be used over an unencrypted connection to a remote host.
-var ErrNeedsTLS = errors.New("--sasl-user would expose the password on its way to another machine: add --tls")
+var ErrNeedsTLS = errors.New("--sasl-user would expose the password over an unencrypted remote connection: add --tls")
 
 // UsesIAM reports whether the SASL mechanism is AWS_MSK_IAM, which requires AWSCredentials.
 func (k *KafkaFlags) UsesIAM() bool { return strings.EqualFold(k.SASLMechanism, mechanismIAM) }
@@ -35,12 +35,12 @@ func (k *KafkaFlags) usesTLS() bool {
 func (k *KafkaFlags) validateLogin() error {
 	switch {
 	case (k.CertFile == "") != (k.KeyFile == ""):
-		return errors.New("a client certificate needs --tls-cert and --tls-key: give both, even if they are one file")
+		return errors.New("a client certificate needs both --tls-cert and --tls-key, even if they are the same file")
 	case k.mechanism() == nil:
 		return fmt.Errorf("--sasl-mechanism is %q; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or AWS_MSK_IAM",
 			k.SASLMechanism)
 	case k.UsesIAM() && k.User != "":
-		return errors.New("AWS_MSK_IAM logs in with your AWS credentials: leave out --sasl-user")
+		return errors.New("AWS_MSK_IAM logs in with your AWS credentials: omit --sasl-user")
 	case !k.UsesIAM() && k.SASLMechanism != "" && k.User == "":
 		return fmt.Errorf("--sasl-mechanism %s needs --sasl-user", k.SASLMechanism)
 	case k.User != "" && !k.usesTLS() && slices.ContainsFunc(k.Brokers, isRemoteAddress):
