@@ -78,7 +78,7 @@ func signUp(accounts *accountService, shop licenseSeller) consumer.Config {
 		license, err := dedupe.Step(ctx, op, "buy", func(ctx context.Context, downstreamKey string) (string, error) {
 			return shop.Buy(ctx, downstreamKey, account)
 		})
-		if errors.Is(err, dedupe.ErrDeclined) { // Any other error may hide a license that was bought.
+		if errors.Is(err, dedupe.ErrDeclined) { // After any other error, the purchase may have succeeded.
 			_, err = dedupe.Step(ctx, op, "close", func(ctx context.Context, downstreamKey string) (string, error) {
 				return accounts.Close(ctx, downstreamKey, account)
 			})

@@ -211,7 +211,7 @@ func splitAtTheCutover(f *fleet) (cfg consumer.Config) {
 		if err := json.Unmarshal(m.Body, &job); err != nil {
 			return "", false, err
 		}
-		if job.CreatedAt.Before(cutover) { // So is a job without a time.
+		if job.CreatedAt.Before(cutover) { // This includes jobs that have no creation time.
 			return "jobs", false, nil
 		}
 		return job.Type, false, nil
