@@ -13,7 +13,7 @@ import (
 
 func _(r *http.Request, account struct{ ID string }) dedupe.Key {
 	key := dedupe.Key{
-		Tenant:    account.ID, // from your authentication, never from a header or the body
+		Tenant:    account.ID, // from the authenticated identity, never from a header or the body
 		Operation: "refund",
 		ID:        r.Header.Get("Idempotency-Key"),
 	}
@@ -21,7 +21,7 @@ func _(r *http.Request, account struct{ ID string }) dedupe.Key {
 }
 
 func _(cfg *consumer.Config, secret []byte, codec results.Codec) error {
-	cfg.Dedupe.Window = 400 * 24 * time.Hour // This provider's search finds the charges of 13 months.
+	cfg.Dedupe.Window = 400 * 24 * time.Hour // This provider's search covers the last 13 months of charges.
 
 	cfg.Dedupe.Fingerprint.Secret = secret // 32 random bytes from your secret store, the same on all workers
 	cfg.Dedupe.RedactErrors = true
