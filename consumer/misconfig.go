@@ -9,17 +9,18 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 )
 
-// misconfigWatcher stops the worker if a handler's run shows a misconfiguration.
+// A misconfigWatcher stops the worker if running a handler reveals a misconfiguration.
 type misconfigWatcher struct {
 	stop  atomic.Pointer[context.CancelFunc] // nil outside Run
 	cause atomic.Pointer[error]
 }
 
-// run calls run with a context that a misconfiguration ends too, and then returns that cause with run's error.
+// run calls the given function with a context that is canceled if a misconfiguration is detected. It returns the
+// function's error, joined with the misconfiguration if there was one.
 func (w *misconfigWatcher) run(ctx context.Context, run func(context.Context) error) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	w.stop.CompareAndSwap(nil, &stop) // The worker rejects a second Run.
+	w.stop.CompareAndSwap(nil, &stop) // A second call to Run is rejected, so keep the first one's cancel function.
 	err := run(ctx)
 	if cause := w.cause.Load(); cause != nil {
 		return errors.Join(*cause, err)
@@ -27,8 +28,8 @@ func (w *misconfigWatcher) run(ctx context.Context, run func(context.Context) er
 	return err
 }
 
-// stopIfMisconfigured stops the worker if the run has failed on a setting that no message can make wrong, such as a
-// missing outbox Sender.
+// stopIfMisconfigured stops the worker if the run failed because of a configuration error that does not depend on the
+// message, such as a missing outbox Sender.
 func (t *deliveryTask) stopIfMisconfigured(r *engine.RunResult) {
 	if r.Misconfig == nil {
 		return

@@ -19,15 +19,16 @@ const (
 	unsentWarning = "the operation completed, but its outbox messages could not be sent"
 )
 
-// sendOutbox sends the messages of a completed operation, even during a stop, and returns the ack if that succeeds.
-// Otherwise the next delivery finds the completed record, and sends them without running the handler.
+// sendOutbox sends the outbox messages of a completed operation, even during shutdown, and returns an ack if it
+// succeeds. If it fails, the next delivery finds the completed record and sends the messages without running the
+// handler again.
 func (t *deliveryTask) sendOutbox(rec *store.Record) queue.Settlement {
 	ctx, cancel := context.WithTimeout(t.OutboxSendContext(), sendTimeout)
 	defer cancel()
 	e := &t.Event
 	t.StartCall(ctx)
 	defer t.EndCall()
-	// Skipped means that an earlier delivery ran the handler. Its messages then go one by one, to learn which fail.
+	// If an earlier delivery ran the handler (Skipped), send the messages one at a time to find out which ones fail.
 	_, err := t.route.engine.SendOutbox(ctx, *rec, e.Skipped)
 	if err == nil {
 		e.OutboxSent = rec.Outbox.Count
@@ -48,15 +49,16 @@ func (t *deliveryTask) sendOutbox(rec *store.Record) queue.Settlement {
 	return settlement
 }
 
-// sendOutboxAfterShutdown sends the messages of a handler that succeeded after its worker had stopped waiting for it.
-// The task ends here, and no further delivery may come: another worker may have dead-lettered the message meanwhile.
+// sendOutboxAfterShutdown sends the outbox messages of a handler that succeeded after the worker stopped waiting for
+// it. This may be the last chance to send them: the task never reaches sendOutbox, and there will be no redelivery if
+// another worker has dead-lettered the message in the meantime.
 func (t *deliveryTask) sendOutboxAfterShutdown(s worker.HandlerStopSignals, r *engine.RunResult) {
 	select {
-	case <-s.Abandon: // It is closed once the worker has stopped waiting. Until then, sendOutbox does the sending.
+	case <-s.Abandon: // The worker has stopped waiting. Otherwise, leave the messages to sendOutbox.
 	default:
 		return
 	}
-	if r.Err != nil || t.route.cfg.Dedupe.Sender == nil { // With r.Err, the outcome may not be recorded.
+	if r.Err != nil || t.route.cfg.Dedupe.Sender == nil { // If r.Err is set, the outcome may not have been recorded.
 		return
 	}
 	ctx, cancel := detachedctx.WithTimeout(s.Context, sendTimeout)
@@ -64,7 +66,7 @@ func (t *deliveryTask) sendOutboxAfterShutdown(s worker.HandlerStopSignals, r *e
 	delays := backoff.Exponential{Base: 200 * time.Millisecond, Max: 5 * time.Second}
 	_, err := t.route.engine.SendOutbox(ctx, r.Record, false)
 	for err != nil && backoff.Sleep(ctx, delays.Next()) {
-		_, err = t.route.engine.SendOutbox(ctx, r.Record, true) // one by one, to learn which fail
+		_, err = t.route.engine.SendOutbox(ctx, r.Record, true) // Send one at a time to isolate the failures.
 	}
 	if err != nil {
 		t.route.log.WarnContext(ctx, unsentWarning,

@@ -13,23 +13,23 @@ import (
 )
 
 const (
-	// maxRateLimitWaiters is how many rate-limited messages may wait in a worker's memory. Further ones are nacked, so
-	// that one tenant's flood leaves room for the messages of others.
+	// maxRateLimitWaiters is the number of rate-limited messages that may wait in a worker's memory. Any more are
+	// nacked, so that a flood from one tenant cannot crowd out other tenants' messages.
 	maxRateLimitWaiters = 5
-	// maxRateLimitWait is the longest such wait. A short wait is better than a nack, because each redelivery counts
-	// toward the queue's maxReceiveCount.
+	// maxRateLimitWait is the longest that a rate-limited message may wait in memory. A short wait is better than a
+	// nack, because each redelivery counts toward the queue's maxReceiveCount.
 	maxRateLimitWait = 10 * time.Second
 )
 
-// A TenantLimiter slows down tenants that send many new keys. Package ratelimit has one. Its methods must be safe for
-// concurrent use.
+// A TenantLimiter limits the rate at which each tenant can create new idempotency keys. Its methods must be safe for
+// concurrent use. Package ratelimit provides an implementation.
 type TenantLimiter interface {
-	// Available reports whether the tenant may make a key now.
+	// Available reports whether the tenant may create a new key now.
 	Available(tenant string) bool
-	// Consume counts a key that was made after Available had allowed it.
+	// Consume counts one new key against the tenant's limit, after Available has allowed it.
 	Consume(tenant string)
-	// Reserve returns how long the tenant must wait for its next key. ok says that the wait is at most atMost, and
-	// that the key is counted.
+	// Reserve returns how long the tenant must wait before creating its next key. If the wait does not exceed atMost,
+	// ok is true and the key is counted against the limit.
 	Reserve(tenant string, atMost time.Duration) (wait time.Duration, ok bool)
 }
 
@@ -37,7 +37,7 @@ type TenantLimiter interface {
 // yet, ok is false, and d either postpones it in memory or nacks it.
 func (t *deliveryTask) applyRateLimit() (d queue.Settlement, ok bool) {
 	keys, tenant := t.route.cfg.TenantLimiter, t.Event.Key.Tenant
-	// RateLimited is already set if the message was postponed here before. It has waited, and its key is reserved.
+	// If RateLimited is already set, this message reserved its key earlier and has now finished waiting.
 	if keys == nil || t.Event.RateLimited || keys.Available(tenant) || t.hasRecord() {
 		return d, true
 	}
@@ -49,17 +49,18 @@ func (t *deliveryTask) applyRateLimit() (d queue.Settlement, ok bool) {
 	return t.RetryLater(retrypolicy.RateLimitedDelay(wait, t.Message.ReceiveCount)), false
 }
 
-// chargeTenantLimiter counts a claim that created a record against the limit, unless Reserve has counted it.
+// chargeTenantLimiter counts a newly created record against its tenant's limit, unless Reserve already counted it.
 func (t *deliveryTask) chargeTenantLimiter(rec *store.Record) {
-	// The two times are equal if this claim has created the record. A retry claims it later.
+	// CreatedAt equals ClaimedAt if this claim created the record. On a retry, ClaimedAt is later.
 	if keys := t.route.cfg.TenantLimiter; keys != nil && !t.Event.RateLimited &&
 		rec.CreatedAt.Equal(rec.Lease.ClaimedAt) {
 		keys.Consume(rec.Key.Tenant)
 	}
 }
 
-// hasRecord recognizes duplicates and retries, which create no key and so are not limited. It also returns true if the
-// store fails, because the claim that follows knows how to handle an outage.
+// hasRecord reports whether the message's key already has a record. Duplicates and retries do not create a new key, so
+// they are exempt from the rate limit. It also returns true on a store error, leaving the subsequent claim to handle
+// the outage.
 func (t *deliveryTask) hasRecord() bool {
 	const loadTime = 5 * time.Second
 	ctx, cancel := context.WithTimeout(t.Context(), loadTime)
@@ -68,7 +69,7 @@ func (t *deliveryTask) hasRecord() bool {
 	return err != nil || rec.State != store.StateAbsent
 }
 
-// rateLimitWaiters are the messages that wait for the key limit inside one worker.
+// rateLimitWaiters tracks the rate-limited messages that are waiting in one worker's memory.
 type rateLimitWaiters struct {
 	mu            sync.Mutex
 	waitDeadlines [maxRateLimitWaiters]time.Time
@@ -79,7 +80,7 @@ func (r *rateLimitWaiters) reserve(keys TenantLimiter, tenant string) (wait time
 	defer r.mu.Unlock()
 	now := time.Now()
 	slot := slices.IndexFunc(r.waitDeadlines[:], func(t time.Time) bool { return !t.After(now) })
-	if slot < 0 { // Too many messages wait here already, so accept only a key that needs no wait.
+	if slot < 0 { // Too many messages are already waiting, so reserve a key only if one is available immediately.
 		return keys.Reserve(tenant, 0)
 	}
 	if wait, ok = keys.Reserve(tenant, maxRateLimitWait); ok {

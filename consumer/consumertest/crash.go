@@ -9,7 +9,7 @@ import (
 )
 
 // EveryCrash runs test once without a crash, and then once for each point at which the worker could have crashed. In
-// each of these subtests, [Worker.Run] meets that one fault, and goes on as the next worker would.
+// each of these subtests, [Worker.Run] hits that one fault and then continues as a replacement worker would.
 //
 //	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
 //		bank := &fakeBank{}
@@ -19,31 +19,34 @@ import (
 //		}
 //	})
 //
-// It crashes before and after each write to the store, and during and after each step. Further runs lose the response
-// to each commit, and let each step return dedupe.Unavailable once, without calling its function.
+// EveryCrash injects a crash before and after each store write, and during and after each step. Additional runs drop
+// the response to each commit, and make each step return dedupe.Unavailable once without calling its function.
 //
-// Make your fake providers inside test, and count their side effects at its end. They must act the same way in every
-// run, and test must not call t.Parallel. A correct handler can end as [Unknown]: under dedupe.AtMostOnce, or if a step
-// is declined after a crash.
+// Create your fake providers inside test, and count their side effects at the end. They must behave the same way in
+// every run, and test must not call t.Parallel. Even a correct handler can end up as [Unknown] if it uses
+// dedupe.AtMostOnce or if a step is declined after a crash.
 //
 // # What it finds
 //
-// With such counts, it finds a side effect outside a step or a transaction, a step that does not send its downstream
-// key, a step's error that is dropped, and a lookup function that always or never finds. Three kinds of mistakes need
-// your help:
+// If your test counts side effects, EveryCrash catches a side effect outside a step or transaction, a step that does
+// not send its downstream key, an ignored step error, and a lookup function that always or never reports a match. Three
+// kinds of mistakes require extra setup:
 //
-//   - Two side effects in one step. Use an httptest server, or let each fake return ctx.Err() before it acts.
-//   - An error that is wrapped wrongly, such as a timeout in dedupe.NotCommitted. Let your fake fail after it has paid.
-//   - A wrong key or tenant. Send a duplicate, an equal order, and another customer's order with the same key.
+//   - Two side effects in one step. Use an httptest server, or have each fake check ctx.Err() before it acts and return
+//     any error.
+//   - A misclassified error, such as a timeout wrapped in dedupe.NotCommitted. Make your fake fail after it has paid.
+//   - A wrong key or tenant. Send a duplicate, a separate order with identical details, and another customer's order
+//     with the same key.
 //
 // # What it cannot find
 //
 //   - Any way in which the provider differs from your fake, such as a wrong keyTTL or maxLatency.
 //   - What your client returns while the provider is down. Test that against a closed httptest server: a refused
 //     connection counts as a possible payment, unless you pass it to provider.Error.
-//   - A fault that needs two crashes, two workers, a deploy or a lost record.
-//   - A payment that uses provider.ReadOnly or an unrelated context, so that your HTTP client may repeat it.
-//   - A reliance on deferred calls or on memory. The crash is a [runtime.Goexit], so both outlast it.
+//   - A bug that appears only with two crashes, two workers, a deploy or a lost record.
+//   - A payment request that uses provider.ReadOnly or an unrelated context, which allows your HTTP client to retry it.
+//   - Code that relies on deferred calls or in-memory state. Crashes are simulated with [runtime.Goexit], so deferred
+//     calls still run and memory is preserved.
 func EveryCrash(t *testing.T, test func(t *testing.T, w *Worker)) {
 	t.Helper()
 	baseline := &faultInjector{}
@@ -54,7 +57,7 @@ func EveryCrash(t *testing.T, test func(t *testing.T, w *Worker)) {
 		baseline.runTest(t, test)
 	})
 	switch {
-	case !began: // The flag -run has chosen one crash, but only this run can tell the points.
+	case !began: // The -run flag skipped the baseline subtest, but it is needed to discover the fault points.
 		baseline.runTest(t, test)
 	case !ended:
 		t.Fatal("consumertest: call t.Parallel before EveryCrash, not inside it")
@@ -77,7 +80,7 @@ func EveryCrash(t *testing.T, test func(t *testing.T, w *Worker)) {
 	}
 }
 
-// A faultKind is what goes wrong at a point.
+// A faultKind is a type of failure that can be injected.
 type faultKind string
 
 const (
@@ -86,11 +89,11 @@ const (
 	faultLostResponse faultKind = "lost response"
 )
 
-// A faultPoint is a moment of a run at which a fault can strike.
+// A faultPoint is a place in a run where a fault can be injected.
 type faultPoint struct {
 	fault            faultKind
 	location         string
-	nondeterministic bool // It depends on the user's libraries, so another run may not pass it.
+	nondeterministic bool // the point depends on the user's libraries, so another run may not reach it
 }
 
 func (p faultPoint) String() string { return string(p.fault) + " " + p.location }
@@ -104,10 +107,10 @@ func countFaultPointVisits(points []faultPoint, p faultPoint) (n int) {
 	return n
 }
 
-// faultInjector follows one run of a test from point to point. At most one fault strikes in a run.
+// A faultInjector records the fault points that one test run visits, and injects at most one fault.
 type faultInjector struct {
-	target       faultPoint // zero in the run without a fault
-	visitsToSkip int        // how often the run passes that point before the fault strikes
+	target       faultPoint // where to inject the fault; zero in the baseline run
+	visitsToSkip int        // number of visits to target before the one that triggers the fault
 
 	mu      sync.Mutex
 	visited []faultPoint
@@ -119,7 +122,7 @@ func (f *faultInjector) runTest(t *testing.T, test func(*testing.T, *Worker)) {
 	test(t, w)
 }
 
-// shouldInject notes a point, and reports whether its fault strikes now.
+// shouldInject records a visit to p and reports whether the fault should be injected now.
 func (f *faultInjector) shouldInject(p faultPoint, message int) bool {
 	if f == nil || p.location == "" {
 		return false
@@ -133,8 +136,8 @@ func (f *faultInjector) shouldInject(p faultPoint, message int) bool {
 	return p == f.target && countFaultPointVisits(f.visited, p) == f.visitsToSkip+1
 }
 
-// faultPointsAroundWrite names the points before and after a write to the store, or returns "" for no point. A lease
-// renewal has none: a timer causes it, so the rerun that should crash there might never reach it.
+// faultPointsAroundWrite returns the names of the fault points before and after a store write, or "" where there is
+// none. Lease renewals have no fault points because they are driven by a timer, so a rerun might never reach them.
 func faultPointsAroundWrite(old, next store.Record) (before, after string) {
 	was, _ := old.InterruptedStep()
 	step, _ := next.InterruptedStep()
@@ -157,8 +160,8 @@ func faultPointsAroundWrite(old, next store.Record) (before, after string) {
 	return "", "after the record became " + next.State.String()
 }
 
-// faultPointBeforeStep names the point before a step's start is recorded.
-// The same write saves the end of the step before it.
+// faultPointBeforeStep returns the name of the fault point before the write that records the start of step. That write
+// also records the result of the previous step, if any.
 func faultPointBeforeStep(old, next store.Record, step string) string {
 	for i, record := range next.Steps {
 		if record.Name != step && (i >= len(old.Steps) || record.State != old.Steps[i].State) {

@@ -9,15 +9,16 @@
 //		}
 //	}
 //
-// [EveryCrash] repeats such a test with a crash at each point. docs/testing.md is the tutorial.
+// [EveryCrash] repeats such a test, crashing the worker at a different point each time. See docs/testing.md for a
+// tutorial.
 //
-// Pass the consumer.Config of your program. The worker does not call its Source, Store, Logger, TenantLimiter,
-// Dedupe.Sender or Dedupe.Results, so they may be nil or point at production. It does remove the source's envelope,
-// such as sqs.SNS, from each message.
+// Pass the same consumer.Config that your program uses. The test worker does not call the config's Source, Store,
+// Logger, TenantLimiter, Dedupe.Sender or Dedupe.Results, so they may be nil or point at production. It does remove the
+// source's envelope, such as sqs.SNS, from each message.
 //
-// Retries and lookups follow at once, and the clock is real, so your fake provider can be an httptest server. A handler
-// with postgres.Tx or dynamo.Tx needs a test database and [Worker].UseConfiguredStore. To test with a real queue, use
-// package localstack/localtest.
+// Retries and lookups run without delay. The clock is real, so your fake provider can be an httptest server. A handler
+// that uses postgres.Tx or dynamo.Tx needs a test database and [Worker].UseConfiguredStore. To test with a real queue,
+// use package localstack/localtest.
 //
 // This package's API is promised: it changes only as docs/upgrading.md allows.
 package consumertest

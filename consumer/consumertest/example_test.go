@@ -14,7 +14,7 @@ import (
 
 func Example() {
 	type Email struct{ To string }
-	cfg := consumer.Config{ // In your test, this is the config of your program.
+	cfg := consumer.Config{ // In a real test, use your program's config.
 		Operation: "welcome-mail",
 		Recovery:  dedupe.AtLeastOnce(),
 		Handler: consumer.Job(func(_ context.Context, e Email) error {
@@ -39,7 +39,7 @@ func Example() {
 	// permanent no address
 }
 
-// With routes, the type of each message picks its handler.
+// In a consumer with routes, each message's type selects its handler.
 func ExampleMessageOfType() {
 	route := func(operation string) consumer.Route {
 		handler := consumer.Job(func(context.Context, struct{}) error {
@@ -68,7 +68,7 @@ func ExampleEveryCrash() {
 	}
 }
 
-// t stands for your test's *testing.T, which an example does not have.
+// t stands in for your test's *testing.T, which is not available in an example.
 var t exampleT
 
 type exampleT struct{ testing.TB }

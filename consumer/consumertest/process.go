@@ -22,11 +22,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file simulates one worker process that a test can crash. It intercepts each write to the store, and each step (a
-// handler's call to a provider). These are the fault points. EveryCrash reruns a test once for each point, and injects
-// a crash or an outage there.
+// This file simulates a worker process that a test can crash. It intercepts every store write and every step (a
+// handler's call to a provider) and treats them as fault points. EveryCrash reruns a test once for each fault point,
+// injecting a crash or an outage there.
 
-// A crashableWorker is a consumer for one delivery or one lookup. It is also that consumer's source, store and log.
+// A crashableWorker simulates a worker process for a single delivery or lookup. It wraps a consumer and provides that
+// consumer's source, store and log output.
 type crashableWorker struct {
 	store.Store
 
@@ -35,19 +36,19 @@ type crashableWorker struct {
 	consumer      *consumer.Consumer
 	outcome       *Outcome
 	settlement    queue.Settlement
-	keyAttributes []string // from which the consumer reads keys
+	keyAttributes []string // attributes from which the consumer reads keys
 	crashed       atomic.Bool
 
-	operation    atomic.Pointer[string] // of the last write; a claim comes before every step
-	httpRequests atomic.Int64           // HTTP requests with the handler's context, or with one that is derived from it
-	handlerBug   atomic.Pointer[error]  // of the handler; it fails the test
+	operation    atomic.Pointer[string] // operation name from the latest write; the claim sets it before any step runs
+	httpRequests atomic.Int64           // number of HTTP requests made with the handler's context or a derived one
+	handlerBug   atomic.Pointer[error]  // a mistake detected in the handler, which fails the test
 }
 
 func (w *Worker) startCrashableWorker(
 	cfg consumer.Config, records store.Store, o *Outcome,
 ) (p *crashableWorker, err error) {
 	p = &crashableWorker{Store: records, w: w, outcome: o}
-	// The config is the program's own, so replace or drop the parts that may point at production.
+	// cfg is the application's real config, so replace or drop anything that may point at production.
 	cfg.Source = settlementRecordingStub{&p.settlement, &p.keyAttributes}
 	cfg.Store = p
 	cfg.Logger = slog.New(slog.NewTextHandler(p, nil))
@@ -82,13 +83,13 @@ func (w *crashableWorker) deliver(ctx context.Context, m queue.Message) (e consu
 	return e, nil
 }
 
-// CompareAndSwap crashes the process before or after the write, if that is the test's point.
+// CompareAndSwap writes to the underlying store, crashing before or after the write if the test targets that point.
 func (w *crashableWorker) CompareAndSwap(
 	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
-	ctx = contextWithoutHTTPTrace{ctx} // Otherwise a request to DynamoDB would count as one of the handler's.
+	ctx = contextWithoutHTTPTrace{ctx} // Don't count DynamoDB requests as requests made by the handler.
 	w.operation.Store(&key.Operation)
-	old, err := w.Load(context.WithoutCancel(ctx), key) // A write passes its points even if its context has ended.
+	old, err := w.Load(context.WithoutCancel(ctx), key) // Visit the fault points even if ctx is canceled.
 	if err != nil {
 		return store.Record{}, err
 	}
@@ -99,9 +100,9 @@ func (w *crashableWorker) CompareAndSwap(
 	return current, err
 }
 
-// maybeCrash ends the goroutine of a process that has crashed.
-// An error would not do, because the handler could act on it.
-// A frozen goroutine would keep the handler's locks, which a real crash frees.
+// maybeCrash exits the calling goroutine if the simulated process has already crashed or should crash at this point.
+// Returning an error would let the handler react to the crash, and blocking forever would hold on to the handler's
+// locks, which a real crash releases.
 func (w *crashableWorker) maybeCrash(where string) {
 	if w.crashed.Load() || w.shouldInject(faultPoint{fault: faultCrash, location: where}) {
 		w.crashed.Store(true)
@@ -109,8 +110,8 @@ func (w *crashableWorker) maybeCrash(where string) {
 	}
 }
 
-// shouldInject reports whether the test's fault strikes at a point.
-// The process of checkLookupFalsePositive has its own store, and no points.
+// shouldInject reports whether a fault should be injected at the given point. It always returns false for the worker
+// started by checkLookupFalsePositive, which uses a separate store.
 func (w *crashableWorker) shouldInject(at faultPoint) bool {
 	return !w.crashed.Load() && w.Store == w.w.records && w.w.faults.shouldInject(at, w.w.messageCount)
 }
@@ -124,7 +125,7 @@ func (w *crashableWorker) captureOutboxMessages(_ context.Context, d store.Outbo
 	return nil
 }
 
-// Write passes the log on to the test. A process that has crashed says nothing more.
+// Write forwards log output to the test. Anything logged after a simulated crash is discarded.
 func (w *crashableWorker) Write(line []byte) (int, error) {
 	if w.crashed.Load() || w.w.t.Context().Err() != nil {
 		return len(line), nil //nolint:nilerr // The test is over, so the line is dropped.
@@ -132,7 +133,8 @@ func (w *crashableWorker) Write(line []byte) (int, error) {
 	return w.w.t.Output().Write(line)
 }
 
-// A settlementRecordingStub only notes how a delivery ends, because the Worker hands each message over itself.
+// A settlementRecordingStub is a source that only records how a delivery was settled. It does not support Receive,
+// because Worker passes each message to the consumer directly.
 type settlementRecordingStub struct {
 	settlement    *queue.Settlement
 	keyAttributes *[]string
@@ -160,7 +162,7 @@ func (s settlementRecordingStub) Settle(
 	return false, nil
 }
 
-// maxPointsPerStep limits the points of one kind in one step, because a step may poll.
+// maxPointsPerStep caps the number of fault points of each kind within a step, because a step may poll in a loop.
 const maxPointsPerStep = 8
 
 var (
@@ -170,7 +172,7 @@ var (
 
 var _ engine.TestStepInterceptor = (*crashableWorker)(nil)
 
-// WatchStep checks the context of a step's requests, and adds the points that lie inside the step.
+// WatchStep checks that a step makes its HTTP requests with the right context, and adds fault points within the step.
 func (w *crashableWorker) WatchStep(ctx context.Context, step string) (_ context.Context, after func(), _ error) {
 	ctx, checkRequests := w.watchRequests(ctx, step)
 	if w.w.faults == nil {
@@ -189,13 +191,14 @@ func (w *crashableWorker) WatchStep(ctx context.Context, step string) (_ context
 	}, nil
 }
 
-// A faultInjectingContext finds the points between two effects of one step. The step's function is the user's own code,
-// so it shows its progress only when it gets an HTTP response, or checks its context.
+// A faultInjectingContext provides fault points between the side effects of a single step. The step function is user
+// code, so its progress can be observed only when it receives an HTTP response or checks its context.
 //
-// Both can happen on a library's goroutine, which must not be ended. So a crash here cancels the context, to keep the
-// step from its next effect. The handler's goroutine ends when the step's function returns.
+// Either event can occur on a library's goroutine, which must not be terminated. A crash at these points therefore
+// cancels the context to prevent the step's next side effect, and the handler's goroutine exits when the step function
+// returns.
 type faultInjectingContext struct {
-	context.Context //nolint:containedctx // It is a context.
+	context.Context //nolint:containedctx // This type wraps a context.
 
 	process      *crashableWorker
 	step         string
@@ -207,26 +210,28 @@ type faultInjectingContext struct {
 	firstDone         sync.Once
 }
 
-// onFirstResponseByte loses the response to a request that the provider has executed.
+// onFirstResponseByte is the fault point at which the provider has executed a request but the step has not yet seen the
+// response.
 func (c *faultInjectingContext) onFirstResponseByte() {
 	if !c.maybeCrash("before HTTP response %d", &c.responses) {
 		return
 	}
-	// Hold the response back. Otherwise net/http would choose by chance between the response and the cancellation.
+	// Hold back the response, or net/http would choose randomly between the response and the cancellation.
 	select {
 	case <-c.returned:
 	case <-c.attemptEnded:
 	}
 }
 
-// Err is how a fake checks its context.
+// Err implements [context.Context]. It is a fault point, because fake providers call it to check for cancellation.
 func (c *faultInjectingContext) Err() error {
 	c.onContextCheck()
 	return c.Context.Err()
 }
 
-// Done is how a database's driver checks its context. Only the first call is a point. Later ones may come from the
-// background while a request is on its way, and that request would then arrive after the lookup.
+// Done implements [context.Context]. Database drivers call it to check for cancellation. Only the first call is a fault
+// point: later calls may come from a background goroutine while a request is in flight, and crashing then would let
+// that request arrive after the lookup.
 func (c *faultInjectingContext) Done() <-chan struct{} {
 	c.firstDone.Do(c.onContextCheck)
 	return c.Context.Done()
@@ -236,8 +241,8 @@ func (c *faultInjectingContext) onContextCheck() {
 	c.maybeCrash("at check %d of its context", &c.checks)
 }
 
-// maybeCrash passes the next point of one kind, and reports whether the process has crashed there. These points depend
-// on the user's libraries, so a rerun may miss one (nondeterministic).
+// maybeCrash visits the next fault point of the kind counted by passed, and reports whether the process crashed there.
+// These points are marked nondeterministic because they depend on the user's libraries, so a rerun may miss one.
 func (c *faultInjectingContext) maybeCrash(format string, passed *atomic.Int32) bool {
 	select {
 	case <-c.returned:
@@ -256,18 +261,19 @@ func (c *faultInjectingContext) maybeCrash(format string, passed *atomic.Int32) 
 	return true
 }
 
-// The code below finds a step whose function uses the handler's context in place of its own. Only the step's context
-// blocks an HTTP client's automatic retry, which could pay twice. No crash shows that, because a fake provider gives
-// the client no reason to retry.
+// The code below detects a step function that uses the handler's context instead of its own. Only the step's context
+// blocks an HTTP client's automatic retries, which could pay twice. Injected crashes cannot reveal this mistake,
+// because a fake provider gives the client no reason to retry.
 
-// countRequests counts the HTTP requests that leave with the returned context, or with one that is derived from it.
+// countRequests returns a context that increments count for each HTTP request made with it or with a derived context.
 func countRequests(ctx context.Context, count *atomic.Int64) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GotConn: func(httptrace.GotConnInfo) { count.Add(1) },
 	})
 }
 
-// watchRequests returns the step's context, and a function that judges the step's requests after it has returned.
+// watchRequests returns the context for a step, and a function to call after the step returns. That function records a
+// handler bug if the step made its HTTP requests with the handler's context instead.
 func (w *crashableWorker) watchRequests(ctx context.Context, step string) (_ context.Context, check func()) {
 	operation := *w.operation.Load()
 	if !engine.RecoveryPolicyOf(recoveryOf(operation, w.cfg)).BlocksHTTPRetries(operation, step) {
@@ -276,9 +282,9 @@ func (w *crashableWorker) watchRequests(ctx context.Context, step string) (_ con
 	var own atomic.Int64
 	before := w.httpRequests.Load()
 	return countRequests(ctx, &own), func() {
-		// The handler's count includes the step's requests. It is read first, because it is raised last.
+		// The handler's count includes the step's requests. Read it first, because it is incremented last.
 		all := w.httpRequests.Load() - before
-		// Requests that the handler has marked as read-only cannot pay, so they are excused.
+		// Requests that the handler marked as read-only are exempt, because they cannot make a payment.
 		readOnly := int64(httpretryguard.FromContext(ctx).Counts().ReadOnly)
 		if own.Load() == 0 && all > readOnly {
 			w.handlerBug.Store(new(fmt.Errorf("the step %s made its HTTP request with the handler's context, "+

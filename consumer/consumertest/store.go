@@ -16,7 +16,7 @@ var (
 	errLostResponse = errors.New("consumertest: the response to the commit is lost")
 )
 
-// openStore chooses the store of one Run.
+// openStore returns the store to use for one call to Run.
 func (w *Worker) openStore(configured store.Store) (store.Store, error) {
 	if !w.UseConfiguredStore {
 		return w.inMemory, nil
@@ -28,8 +28,8 @@ func (w *Worker) openStore(configured store.Store) (store.Store, error) {
 
 var _ engine.TestStoreProxy = (*crashableWorker)(nil)
 
-// TransactionStore returns the store on which postgres.Tx or dynamo.Tx opens its transaction. The in-memory store has
-// no transactions. So without UseConfiguredStore the test fails, even if the handler ignores the error.
+// TransactionStore returns the store on which postgres.Tx or dynamo.Tx opens its transaction. The in-memory store does
+// not support transactions, so unless UseConfiguredStore is set the test fails, even if the handler ignores the error.
 func (w *crashableWorker) TransactionStore() (store.Store, error) {
 	if configured, ok := w.Store.(engine.TestStoreProxy); ok {
 		return configured.TransactionStore()
@@ -38,7 +38,8 @@ func (w *crashableWorker) TransactionStore() (store.Store, error) {
 	return nil, errTxNeedsConfiguredStore
 }
 
-// WrapCommit lets [EveryCrash] crash before and after the commit of the handler's transaction, or lose its response.
+// WrapCommit wraps the handler's transaction so that [EveryCrash] can crash before or after the commit, or drop the
+// commit's response.
 func (w *crashableWorker) WrapCommit(tx engine.CompareAndSwapper) engine.CompareAndSwapper {
 	if configured, ok := w.Store.(engine.TestStoreProxy); ok {
 		tx = configured.WrapCommit(tx)
@@ -51,8 +52,8 @@ type faultInjectingCommit struct {
 	tx     engine.CompareAndSwapper
 }
 
-// CompareAndSwap commits the handler's transaction. After a crash before the commit, a deferred call of the engine
-// rolls the transaction back, as the database would when the connection breaks.
+// CompareAndSwap commits the handler's transaction. If a crash is injected before the commit, a deferred call in the
+// engine rolls the transaction back, as the database would if the connection were lost.
 func (c faultInjectingCommit) CompareAndSwap(
 	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
@@ -66,9 +67,10 @@ func (c faultInjectingCommit) CompareAndSwap(
 }
 
 // contextWithoutHTTPTrace hides the HTTP trace from the store. The trace detects provider calls that use the handler's
-// context instead of their step's. A lease renewal on DynamoDB is an HTTP request too, and would be reported as one.
+// context instead of the step's. A lease renewal on DynamoDB is also an HTTP request and would be mistaken for such a
+// call.
 type contextWithoutHTTPTrace struct {
-	context.Context //nolint:containedctx // It is a context.
+	context.Context //nolint:containedctx // This type wraps a context.
 }
 
 func (c contextWithoutHTTPTrace) Value(key any) any {

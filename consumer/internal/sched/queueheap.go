@@ -2,16 +2,17 @@ package sched
 
 import "container/heap"
 
-// A readyQueueHeap keeps ready queues in the order of comparePriority, so that a start need not compare
-// thousands of tenants. A ready queue holds one tenant's messages that wait for a free handler, and the top queue is
-// served first. For fairness, that is the tenant with the fewest running handlers, and among equals the longest wait.
+// A readyQueueHeap orders ready queues by comparePriority, so that starting an entry does not require comparing
+// thousands of tenants. Each ready queue holds one tenant's messages that are waiting for a slot. For fairness, the top
+// queue, which is served first, belongs to the tenant with the fewest running handlers. Ties go to the queue that has
+// waited longest.
 //
-// An operation has one heap for first tries and one for retries. A retry gains priority more slowly as it waits, so in
-// a mixed heap the mere passing of time would break the order. Whatever else changes a ready queue's rank must be
-// followed by fixHeap.
+// Each operation has one heap for first tries and one for retries. Retries gain priority more slowly as they wait, so
+// the order of a combined heap would become invalid over time. Any other change to a ready queue's priority must be
+// followed by a call to fixHeap.
 type readyQueueHeap struct {
 	queues []*readyQueue
-	active bool // It is in Scheduler.heaps.
+	active bool // whether the heap is in Scheduler.heaps
 }
 
 func (q *readyQueue) queueHeap() *readyQueueHeap {
@@ -21,11 +22,11 @@ func (q *readyQueue) queueHeap() *readyQueueHeap {
 	return &q.scope.operation.firstTries
 }
 
-// fixHeap moves a ready queue to its new position in its heap.
-// An empty one leaves, so that no heap keeps a tenant that has no messages left.
+// fixHeap restores the heap order after q's priority changes. If q is empty, it is removed, so that the heap does not
+// retain tenants that have no messages left.
 func (q *readyQueue) fixHeap() {
 	switch {
-	case !q.inHeap: // It is empty or may not start yet. activateQueue pushes it when that changes.
+	case !q.inHeap: // The queue is empty or cannot start yet. activateQueue pushes it when that changes.
 	case len(q.ready) == 0:
 		heap.Remove(q.queueHeap(), q.heapIndex)
 	default:
@@ -52,7 +53,7 @@ func (h *readyQueueHeap) Swap(i, j int) {
 
 // Push implements [heap.Interface].
 func (h *readyQueueHeap) Push(x any) {
-	queue := x.(*readyQueue) //nolint:forcetypeassert // Only activateQueue pushes.
+	queue := x.(*readyQueue) //nolint:forcetypeassert // activateQueue is the only caller of heap.Push.
 	queue.inHeap = true
 	queue.heapIndex = len(h.queues)
 	h.queues = append(h.queues, queue)
