@@ -35,9 +35,9 @@ func (t *deliveryTask) stopIfMisconfigured(r *engine.RunResult) {
 		return
 	}
 	w := &t.c.misconfig
-	cause := fmt.Errorf("the worker has stopped, because its configuration is wrong: %w", r.Misconfig)
+	cause := fmt.Errorf("the worker stopped because it is misconfigured: %w", r.Misconfig)
 	if stop := w.stop.Load(); stop != nil && w.cause.CompareAndSwap(nil, &cause) {
-		t.route.log.ErrorContext(t.Context(), "the configuration is wrong, so the worker stops", t.KeyAttr())
+		t.route.log.ErrorContext(t.Context(), "stopping the worker because it is misconfigured", t.KeyAttr())
 		(*stop)()
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-const runsLong = `WARN msg="a handler runs unusually long" operation=pay `
+const runsLong = `WARN msg="a handler is taking unusually long" operation=pay `
 
 func hangs(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 	<-ctx.Done()
@@ -35,7 +35,7 @@ func TestHangingHandlerIsLoggedAndEndsAfterAnHour(t *testing.T) {
 		wantLines(t, log, runsLong+`for=(10|20|40)m0s timeout=1h0m0s key_hash=\w+ message_id=`, 3)
 		wantLines(t, log, "handler failed", 0)
 		elapse(2 * time.Minute)
-		wantLines(t, log, `err="context deadline exceeded \(the handler's Timeout of 1h0m0s is over\)" attempt=1 `, 1)
+		wantLines(t, log, `err="context deadline exceeded \(the handler's Timeout of 1h0m0s expired\)" attempt=1 `, 1)
 		h.WantRuns("k", 2)
 	})
 }

@@ -65,15 +65,15 @@ func EveryCrash(t *testing.T, test func(t *testing.T, w *Worker)) {
 		return
 	}
 	if len(baseline.visited) == 0 {
-		t.Fatal("consumertest: there is no point to crash at; call w.Run with a message that the handler gets")
+		t.Fatal("consumertest: found no crash points; call w.Run with a message that reaches the handler")
 	}
 	for i, at := range baseline.visited {
 		t.Run(at.String(), func(t *testing.T) {
 			c := &faultInjector{target: at, visitsToSkip: countFaultPointVisits(baseline.visited[:i], at)}
 			c.runTest(t, test)
 			if countFaultPointVisits(c.visited, at) <= c.visitsToSkip && !at.nondeterministic {
-				t.Errorf("consumertest: this run did not come to its %s, but passed %q; "+
-					"make your fakes and reset your tables inside the test, so that all runs begin alike",
+				t.Errorf("consumertest: this run never reached its %s; it visited %q; "+
+					"create your fakes and reset your tables inside the test, so that every run starts the same way",
 					at.fault, c.visited)
 			}
 		})
@@ -151,7 +151,7 @@ func faultPointsAroundWrite(old, next store.Record) (before, after string) {
 	case old.State == store.StateInProgress:
 		return "after the handler has returned", "after the outcome is saved"
 	case old.HasUnsentMessages():
-		return "after the outbox messages are sent", "after the sending is saved"
+		return "after the outbox messages are sent", "after the outbox is marked as sent"
 	case old.State == store.StateUnknown && next.State == store.StateUnknown:
 		return "", "before the lookup"
 	case old.State == store.StateUnknown:

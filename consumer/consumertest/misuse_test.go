@@ -17,8 +17,8 @@ func TestEveryCrashCannotPassInVain(t *testing.T) {
 	shared := 0
 	tests := map[string]func(*testing.T, *consumertest.Worker){
 		"call t.Parallel before": func(t *testing.T, w *consumertest.Worker) { t.Parallel() },
-		"no point to crash at":   func(t *testing.T, w *consumertest.Worker) {},
-		"did not come to its crash": func(t *testing.T, w *consumertest.Worker) {
+		"found no crash points":  func(t *testing.T, w *consumertest.Worker) {},
+		"never reached its crash": func(t *testing.T, w *consumertest.Worker) {
 			if shared++; shared == 1 {
 				w.Run(config(&fakeBank{}), payout)
 			}

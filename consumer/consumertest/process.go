@@ -166,7 +166,7 @@ func (s settlementRecordingStub) Settle(
 const maxPointsPerStep = 8
 
 var (
-	errOutage  = errors.New("consumertest: injected in place of the step, so your client was not tested")
+	errOutage  = errors.New("consumertest: outage injected in place of the step, so your client was not tested")
 	errCrashed = errors.New("consumertest: the worker has crashed")
 )
 
@@ -288,7 +288,7 @@ func (w *crashableWorker) watchRequests(ctx context.Context, step string) (_ con
 		readOnly := int64(httpretryguard.FromContext(ctx).Counts().ReadOnly)
 		if own.Load() == 0 && all > readOnly {
 			w.handlerBug.Store(new(fmt.Errorf("the step %s made its HTTP request with the handler's context, "+
-				"so it cannot stop a retry that pays twice; use the context that the step's function gets", step)))
+				"so an automatic retry could pay twice; use the context passed to the step function", step)))
 		}
 	}
 }

@@ -13,7 +13,7 @@ var (
 	errTxNeedsConfiguredStore = errors.New("the handler's transaction needs the config's Store, " +
 		"but this test keeps its " +
 		"records in memory; point that Store at a test database, and then set w.UseConfiguredStore = true before w.Run")
-	errLostResponse = errors.New("consumertest: the response to the commit is lost")
+	errLostResponse = errors.New("consumertest: the response to the commit was lost")
 )
 
 // openStore returns the store to use for one call to Run.
