@@ -6,7 +6,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/ratelimit"
 )
 
-// Each tenant has its own limit, so a flood from one leaves the others alone.
+// Each tenant has its own limit, so a flood from one tenant does not affect the others.
 func Example() {
 	keys, err := ratelimit.New(ratelimit.Config{PerSecond: 1.0 / 3600, Burst: 2})
 	if err != nil {

@@ -15,20 +15,20 @@ import (
 
 // Config holds the settings of [New].
 type Config struct {
-	// PerSecond is the steady rate of new keys for each tenant in this process. Set it above the rate of your busiest
-	// honest tenant, divided by the number of processes. Required.
+	// PerSecond is the sustained rate of new keys allowed per tenant in this process. Set it higher than the rate of
+	// your busiest legitimate tenant divided by the number of processes. Required.
 	PerSecond float64
 	// Burst is how many new keys an idle tenant may send at once. Raise it if tenants send their work in batches.
 	//
 	// The default is PerSecond, and at least 1.
 	Burst int
-	// ForTenant returns a tenant's own limit, or zero for the limit above. It must not block.
+	// ForTenant returns a custom limit for a tenant, or zero to use PerSecond and Burst. It must not block.
 	//
 	// The default is none.
 	ForTenant func(tenant string) (perSecond float64, burst int)
 }
 
-// maxTenants limits the memory. Idle tenants are forgotten first. A forgotten tenant gets a full burst again.
+// maxTenants bounds memory use. Idle tenants are evicted first, and an evicted tenant starts over with a full burst.
 const maxTenants = 10_000
 
 type tenantLimiter struct {
@@ -39,17 +39,17 @@ type tenantLimiter struct {
 }
 
 // tenantBuckets holds one tenant's token buckets. newKeys limits how fast the tenant creates idempotency keys.
-// redeliveries gives each message that is nacked for exceeding the limit its own time to return. Otherwise they would
-// all return together, and most would be nacked again.
+// redeliveries staggers the redelivery of messages that were nacked for exceeding the limit. Otherwise they would all
+// come back at once, and most would be nacked again.
 type tenantBuckets struct{ newKeys, redeliveries *rate.Limiter }
 
-// isIdle reports whether the tenant is like a new one, so that forgetting it changes nothing.
+// isIdle reports whether both buckets are full, in which case evicting the tenant has no effect on its limit.
 func (t tenantBuckets) isIdle() bool {
 	return t.newKeys.Tokens() >= float64(t.newKeys.Burst()) && t.redeliveries.Tokens() >= 1
 }
 
-// New returns a limiter with a token bucket for each tenant. It is safe for concurrent use.
-// Its error lists all invalid settings.
+// New returns a limiter with a token bucket for each tenant, or an error that lists every invalid setting. The limiter
+// is safe for concurrent use.
 func New(cfg Config) (consumer.TenantLimiter, error) {
 	var p configcheck.Problems
 	p.AddIf(!(cfg.PerSecond > 0) || math.IsInf(cfg.PerSecond, 1),
@@ -61,23 +61,23 @@ func New(cfg Config) (consumer.TenantLimiter, error) {
 	return &tenantLimiter{cfg: cfg, tenants: map[string]tenantBuckets{}}, nil
 }
 
-// Available reports whether the tenant may make a key now. It reserves nothing, so concurrent callers can overshoot.
-// The excess delays later keys.
+// Available reports whether the tenant may create a key now. It does not reserve a token, so concurrent callers can
+// exceed the limit, in which case later keys are delayed to compensate.
 func (l *tenantLimiter) Available(name string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.bucketsForLocked(name).newKeys.Tokens() >= 1
 }
 
-// Consume counts a key that the tenant has made.
+// Consume records that the tenant created a key.
 func (l *tenantLimiter) Consume(name string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.bucketsForLocked(name).newKeys.Reserve()
 }
 
-// Reserve reserves a key that the tenant may make after wait.
-// If wait would exceed maxWait, it reserves nothing: ok is false, and the caller should try again after wait.
+// Reserve reserves a token that lets the tenant create a key once wait has elapsed. If wait would exceed maxWait,
+// nothing is reserved: ok is false, and the caller should try again after wait.
 func (l *tenantLimiter) Reserve(name string, maxWait time.Duration) (wait time.Duration, ok bool) {
 	l.mu.Lock() // Only the latest reservation can be canceled in full.
 	defer l.mu.Unlock()

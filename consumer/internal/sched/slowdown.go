@@ -2,21 +2,23 @@ package sched
 
 import "time"
 
-// An unknownOutcomeThrottle lets an operation start one message at a time while most of its outcomes are [Unknown].
-// Each such outcome costs an operator's time, and at full speed a short outage would turn the whole backlog into them.
+// An unknownOutcomeThrottle limits an operation to one message at a time while most of its outcomes are [Unknown]. An
+// operator has to resolve each of these by hand, and at full speed even a short outage would leave the whole backlog
+// with unknown outcomes.
 //
-// It belongs to the operation and not to a tenant. A tenant's state is dropped with its last held message, so steady
-// traffic would never be slowed down. And each of 500 tenants would make a first burst of its own.
+// The throttle is per operation rather than per tenant. A tenant's state is dropped along with its last held message,
+// so a per-tenant throttle would never slow down steady traffic. It would also allow each of, say, 500 tenants its own
+// initial burst.
 //
-// The zero value has seen no unknown outcome.
+// The zero value is an inactive throttle.
 type unknownOutcomeThrottle struct {
-	score          int             // An unknown outcome adds one, and a success takes two away.
+	score          int             // +1 for each unknown outcome, -2 for each success
 	suspectTenants map[string]bool // the tenants with an unknown outcome since their last success
-	lastUnknownAt  time.Time       // of the latest unknown outcome
+	lastUnknownAt  time.Time
 
-	// These count only while it is active.
+	// These fields are meaningful only while the throttle is active.
 	since    time.Time
-	probedAt time.Time // when the latest entry started; zero once a run has ended
+	probedAt time.Time // when an entry last started; reset to zero whenever a run finishes
 }
 
 const (
@@ -25,8 +27,8 @@ const (
 
 	minSlowdownPause = time.Second
 	maxSlowdownPause = time.Minute
-	// slowdownTTL is how long an unknown outcome counts if no other follows. Without it, a worker that gets only
-	// duplicates or no messages would report its slowdown forever.
+	// slowdownTTL is how long after the last unknown outcome the throttle resets. Without it, a worker that receives
+	// only duplicates, or nothing at all, would report its slowdown forever.
 	slowdownTTL = 15 * time.Minute
 )
 
@@ -42,7 +44,7 @@ func (u *unknownOutcomeThrottle) resetIfExpired(now time.Time) {
 	}
 }
 
-// recordOutcome counts the end of a run.
+// recordOutcome updates the throttle with the outcome of a finished run.
 func (u *unknownOutcomeThrottle) recordOutcome(tenant string, v RunOutcome, now time.Time) {
 	u.resetIfExpired(now)
 	u.probedAt = time.Time{}
@@ -60,27 +62,28 @@ func (u *unknownOutcomeThrottle) recordOutcome(tenant string, v RunOutcome, now 
 		u.score = min(u.score+1, maxSlowdownScore)
 		u.suspectTenants[tenant] = true
 		u.lastUnknownAt = now
-	case Neutral, Failed, Unavailable: // These add no work for an operator to resolve, and show no recovery.
+	case Neutral, Failed, Unavailable: // These create no work for an operator, but are not a sign of recovery either.
 	}
 }
 
-// earliestStart returns from when an entry of the tenant may start.
+// earliestStart returns the earliest time at which one of the tenant's entries may start.
 func (u *unknownOutcomeThrottle) earliestStart(tenant string) time.Time {
 	if !u.active() {
 		return time.Time{}
 	}
-	// An unknown outcome costs a pause of half the time that the slowdown has lasted.
+	// After an unknown outcome, pause for half as long as the slowdown has lasted so far.
 	pause := min(max(u.lastUnknownAt.Sub(u.since)/2, minSlowdownPause), maxSlowdownPause)
-	// One at a time: each start sets probedAt, and the next waits until any run of the operation ends. A long job holds
-	// it up for at most maxSlowdownPause, so runs can still overlap.
+	// Run one entry at a time: each start sets probedAt, which blocks the next start until any run of the operation
+	// finishes. A long job blocks it for at most maxSlowdownPause, so runs can still overlap.
 	at := laterTime(u.lastUnknownAt.Add(pause), u.probedAt.Add(maxSlowdownPause))
-	if u.suspectTenants[tenant] { // The others go first, so that a healthy tenant waits for only one pause.
+	if u.suspectTenants[tenant] { // Let other tenants go first, so that a healthy tenant waits for only one pause.
 		return at.Add(minProbeInterval)
 	}
 	return at
 }
 
-// UnknownThrottleSince returns since when unknown outcomes slow an operation down, or the zero time.
+// UnknownThrottleSince returns the time at which unknown outcomes began to throttle the operation, or the zero time if
+// it is not throttled.
 func (s *Scheduler) UnknownThrottleSince(operation string, now time.Time) time.Time {
 	if o := s.operations[operation]; o != nil && o.slowdown.active() && !o.slowdown.expired(now) {
 		return o.slowdown.since

@@ -9,34 +9,35 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// With the defaults, a stop fits into the 30 s that Kubernetes and ECS allow, whatever the handlers do:
+// With the defaults, shutdown completes within the 30 s that Kubernetes and ECS allow, whatever the handlers do:
 //
 //	15 s  DrainTimeout: handlers finish
-//	 5 s  GracePeriod: their contexts have ended, and they record their outcomes
+//	 5 s  GracePeriod: handlers are canceled and record their outcomes
 //	 2 s  their messages are settled
 //	 1 s  the messages of the remaining handlers are abandoned
 //	 5 s  the source closes
 const (
-	// DefaultDrainTimeout is the default of [Config].DrainTimeout.
+	// DefaultDrainTimeout is the default value of [Config].DrainTimeout.
 	DefaultDrainTimeout = 15 * time.Second
 	drainSettleTimeout  = 2 * time.Second
 	abandonTimeout      = time.Second
-	// shutdownTimeout is how long after a stop the source may still be closing. It covers the rest of a long poll.
+	// shutdownTimeout is the deadline for closing the source, measured from the start of shutdown. It leaves time for
+	// an in-flight long poll to finish.
 	shutdownTimeout = 28 * time.Second
-	// LastDeliveryGrace is how long a shutdown waits for the key of a message that must be dead-lettered.
+	// LastDeliveryGrace is how long shutdown waits to extract the key of a message that must be dead-lettered.
 	LastDeliveryGrace = 2 * time.Second
-	// minCloseTimeout is what the source gets after a long drain.
+	// minCloseTimeout is the minimum time allowed for closing the source, however long the drain took.
 	minCloseTimeout = 5 * time.Second
 )
 
-// shutdownSignals are the four signals of a stop, in the order in which they come.
+// shutdownSignals holds the signals for the four phases of a shutdown, in the order in which they fire.
 //
-//nolint:containedctx // They live as long as the worker runs.
+//nolint:containedctx // The contexts have the same lifetime as the worker.
 type shutdownSignals struct {
-	stopCtx  context.Context // When it ends, nothing new starts.
-	workCtx  context.Context // When it ends, handlers should return.
-	graceCtx context.Context // When it ends, a batch gives up sending outbox messages.
-	abandon  chan struct{}   // When it is closed, the worker no longer waits for handlers.
+	stopCtx  context.Context // canceled when no new work may start
+	workCtx  context.Context // canceled when handlers should return
+	graceCtx context.Context // canceled when a batch must stop sending outbox messages
+	abandon  chan struct{}   // closed when the worker stops waiting for handlers
 
 	prepareCtx         context.Context // stopCtx with its deadline hidden
 	lastDeliveryCtx    context.Context // canceled LastDeliveryGrace after stopCtx
@@ -64,11 +65,12 @@ type hiddenDeadlineContext struct{ context.Context }
 // Deadline implements [context.Context].
 func (hiddenDeadlineContext) Deadline() (time.Time, bool) { return time.Time{}, false }
 
-// drain sends the shutdown signals in order after stop has ended. It returns as soon as all work is done.
-// forHandlers is the time until their contexts end. forSettling is the time after [Config].GracePeriod.
+// drain fires the remaining shutdown signals in order once stopCtx is done, and returns as soon as all work has
+// finished. forHandlers is how long handlers may run before their contexts are canceled. forSettling is the extra time
+// allowed for settling messages after [Config].GracePeriod.
 func (w *Worker) drain(forHandlers, forSettling time.Duration) {
 	done := make(chan struct{})
-	go func() { // A call that ignores its context must not hold up the stop.
+	go func() { // A call that ignores its context must not block shutdown.
 		// The timer that extends visibility timeouts must run until the last message is settled.
 		w.unsettled.Wait()
 		w.withLock(w.stopDeliveryTimerLocked)
@@ -90,8 +92,8 @@ func (w *Worker) drain(forHandlers, forSettling time.Duration) {
 	if w.awaitDrained(done, report, w.cfg.GracePeriod+forSettling, "they are left behind") {
 		return
 	}
-	// The remaining runs ignore cancellation, or are still recording their outcome. Their messages are abandoned:
-	// neither acked nor nacked, and no longer extended, so the broker delivers them again.
+	// The remaining runs are ignoring cancellation or still recording their outcomes. Abandon their messages: stop
+	// extending them without acking or nacking, so that the broker redelivers them.
 	var left [][]any
 	w.withLock(func() { left = w.abandonRunningLocked() })
 	close(w.abandon)
@@ -101,7 +103,7 @@ func (w *Worker) drain(forHandlers, forSettling time.Duration) {
 	w.awaitDrained(done, report, abandonTimeout, "the stop is over")
 }
 
-// awaitDrained reports whether done is closed within limit. Meanwhile it logs which handlers it waits for.
+// awaitDrained reports whether done is closed within limit. While waiting, it periodically logs the drain's progress.
 func (w *Worker) awaitDrained(done <-chan struct{}, report <-chan time.Time, limit time.Duration, then string) bool {
 	deadline, timeout := time.Now().Add(limit), time.After(limit)
 	for {

@@ -6,20 +6,20 @@ import (
 )
 
 const (
-	// minWidespreadKeys is how many keys must fail before the worker is a likelier cause than its messages.
+	// minWidespreadKeys is how many distinct keys must fail before we suspect the worker rather than the messages.
 	minWidespreadKeys = 3
-	// widespreadWindow must be shorter than the "for" of the Prometheus alert ClaimonceWorkerUnhealthy. Otherwise that
-	// alert would blame a worker that is idle after an outage.
+	// widespreadWindow must be shorter than the "for" duration of the Prometheus alert ClaimonceWorkerUnhealthy.
+	// Otherwise the alert would fire for a worker that is merely idle after an outage.
 	widespreadWindow = 5 * time.Minute
 )
 
-// recentFailures tells a poison message or one bad tenant from a failure that hits all messages of an operation.
-// The worker's health reports the latter as FailingWidely, so that alerts don't blame a worker for one bad message. The
-// zero value has seen no failure.
+// recentFailures distinguishes a poison message or one bad tenant from a failure that affects all of an operation's
+// messages. Health reports the latter as FailingWidely, so that alerts don't blame a worker for one bad message. The
+// zero value is ready to use.
 type recentFailures struct {
-	latest        [minWidespreadKeys]keyFailure // of different keys, the newest first
-	tenant        string                        // of the newest
-	otherTenantAt time.Time                     // the latest failure of any other tenant
+	latest        [minWidespreadKeys]keyFailure // most recent failures with distinct keys, newest first
+	tenant        string                        // tenant of the most recent failure
+	otherTenantAt time.Time                     // when any other tenant last failed
 }
 
 type keyFailure struct {
@@ -40,9 +40,10 @@ func (r *recentFailures) add(tenant, key string, now time.Time) {
 	r.latest[0] = keyFailure{key, now}
 }
 
-// isWidespread reports whether enough keys have failed recently, and, if there are tenants, those of at least two.
+// isWidespread reports whether at least minWidespreadKeys keys have failed recently. If the operation has tenants, the
+// recent failures must also span at least two of them.
 func (r *recentFailures) isWidespread(multiTenant bool, now time.Time) bool {
-	hasTenants := multiTenant && r.tenant != "" // multiTenant may be set only for another operation of the worker.
+	hasTenants := multiTenant && r.tenant != "" // multiTenant is worker-wide; this operation may have no tenants.
 	from := now.Add(-widespreadWindow)
 	return r.latest[minWidespreadKeys-1].at.After(from) && (!hasTenants || r.otherTenantAt.After(from))
 }

@@ -13,9 +13,9 @@ import (
 
 // This file builds the snapshot behind a consumer's metrics and its readiness and liveness probes. A stall fails the
 // liveness probe, so it is reported only if a restart can help, and not for a slow handler, a pause or an outage. A
-// handler is hung if it keeps running after its context has ended.
+// handler is hung if it keeps running after its context is done.
 
-// Health is the worker's part of consumer.Health, which explains the fields.
+// Health is the worker's part of consumer.Health, which documents the fields.
 type Health struct {
 	Receiving   bool
 	PausedSince time.Time
@@ -24,13 +24,13 @@ type Health struct {
 	StoreErr    error
 	Stalled     error
 
-	Stats // of all operations together
-	// Operations has the stats of each [sched.OperationTenantScope].Operation.
-	// One without messages and failures may be missing.
+	Stats // totals across all operations
+	// Operations holds the stats for each [sched.OperationTenantScope].Operation. An operation with no messages and no
+	// failures may be absent.
 	Operations map[string]Stats
 }
 
-// Stats is the worker's part of consumer.Stats, which explains the fields.
+// Stats is the worker's part of consumer.Stats, which documents the fields.
 type Stats struct {
 	InFlight                       int
 	Running                        int
@@ -47,7 +47,7 @@ type Stats struct {
 	ExtendFailures, SettleFailures int64
 }
 
-// add sums the counts, and keeps the earlier times and the first error.
+// add merges more into s, summing the counts and keeping the earliest times and the first error.
 func (s *Stats) add(more Stats) {
 	s.InFlight += more.InFlight
 	s.Running += more.Running
@@ -67,7 +67,7 @@ func (s *Stats) add(more Stats) {
 	}
 }
 
-// addStats adds stats to their operation and to the total.
+// addStats adds more to both the operation's stats and the totals.
 func (h *Health) addStats(operation string, more Stats) {
 	own := h.Operations[operation]
 	own.add(more)
@@ -81,21 +81,22 @@ func (w *Worker) Health() Health {
 	return h
 }
 
-// healthInputs collects the facts from which [Health] is made.
+// healthInputs holds the state from which [Health] is computed.
 type healthInputs struct {
-	health          Health                     // without the stats, which healthSnapshot counts
+	health          Health                     // excludes the stats, which healthSnapshot computes
 	settledCounts   [queue.Abandoned + 1]int64 // deliveries by disposition
 	progressAt      time.Time                  // when a delivery last arrived, became due, finished or was settled
 	polledAt        time.Time                  // when the last receive began
 	receiveFailedAt time.Time                  // when a receive last failed
 
-	checkingSince time.Time // when the running check or ping began; zero if none runs
-	// stallResetAt is when the monitor last saw a good reason to stand still, such as a long handler. A stall counts
-	// from then. Otherwise the worker would seem dead in the moment after that reason has ended, and be restarted.
+	checkingSince time.Time // when the current startup check or ping began; zero if none is running
+	// stallResetAt is when the monitor last saw a legitimate reason for a lack of progress, such as a long-running
+	// handler. Stalls are measured from this time. Otherwise the worker would appear stalled the moment that reason
+	// went away, and would be restarted.
 	stallResetAt time.Time
 }
 
-// healthSnapshot also returns the delivery that has been running longest.
+// healthSnapshot returns the worker's current state and its longest-running delivery.
 func (w *Worker) healthSnapshot() (h Health, oldest *Delivery) {
 	var caps queue.Capabilities
 	w.withLock(func() { caps = w.caps })
@@ -112,11 +113,11 @@ func (w *Worker) healthSnapshot() (h Health, oldest *Delivery) {
 	h = w.health
 	h.LastReceive = latestTime(h.LastReceive, polledAt)
 	h.Receiving = h.Receiving && !w.gate.isBlockedBy(tooManyHung)
-	if w.storeOutage.reported { // A test read has failed, or the errors have lasted too long for a hiccup.
+	if w.storeOutage.reported { // A ping failed, or the errors have persisted for outageReportDelay.
 		h.StoreErr = w.storeOutage.err
 	}
 	oldest = w.collectStatsLocked(&h, time.Now())
-	// A paused worker makes no receive that could clear an old error.
+	// A paused worker does not receive, so nothing else would clear a stale error.
 	if !h.PausedSince.IsZero() || w.receivingRecoveredLocked(h.LastReceive) {
 		h.ReceiveErr = nil
 	}
@@ -127,7 +128,7 @@ func (w *Worker) healthSnapshot() (h Health, oldest *Delivery) {
 // collectStatsLocked fills in Stats and Operations. It returns the delivery that has been running longest.
 func (w *Worker) collectStatsLocked(h *Health, now time.Time) (oldest *Delivery) {
 	h.Operations = map[string]Stats{}
-	for _, operation := range slices.Sorted(maps.Keys(w.failuresByOperation)) { // The order keeps ProviderErr steady.
+	for _, operation := range slices.Sorted(maps.Keys(w.failuresByOperation)) { // Sort to keep ProviderErr stable.
 		h.addStats(operation, w.failureStatsLocked(operation, now))
 	}
 	w.laneSet.forEachBlockedGroup(now, func(operation string, since time.Time) {
@@ -148,7 +149,7 @@ func (w *Worker) failureStatsLocked(operation string, now time.Time) Stats {
 	stats := Stats{ExtendFailures: t.extendFailures, SettleFailures: t.settleFailures}
 	stats.FailingWidely = w.gate.isBlockedBy(storeDown) || t.recent.isWidespread(w.cfg.MultiTenant, now)
 	stats.SlowedSince = w.scheduler.UnknownThrottleSince(operation, now)
-	if t.providerOutage.reported { // A short hiccup is neither logged nor shown here.
+	if t.providerOutage.reported { // Brief outages are neither logged nor reported here.
 		stats.ProviderErr = t.providerOutage.err
 	}
 	if w.isOperationFailingLocked(t, now) {
@@ -159,11 +160,11 @@ func (w *Worker) failureStatsLocked(operation string, now time.Time) Stats {
 
 func (w *Worker) deliveryStatsLocked(d *Delivery) Stats {
 	stats := Stats{InFlight: 1}
-	if w.scheduler.IsThrottled(&d.entry) { // Failures or its operation's limit hold it back, even if a slot is free.
+	if w.scheduler.IsThrottled(&d.entry) { // Held back by failures or its operation's limit, even if a slot is free.
 		stats.Parked = 1
 	}
-	// runState is positive while the handler runs or its outcome is recorded. It holds the start, as nanoseconds after
-	// ReceivedAt, plus one.
+	// runState is positive while the handler is running or its outcome is being recorded. Its value is the start time
+	// in nanoseconds after ReceivedAt, plus one.
 	if after := d.runState.Load(); after > 0 {
 		stats.Running = 1
 		stats.RunningSince = d.ReceivedAt.Add(time.Duration(after - 1))
@@ -171,18 +172,19 @@ func (w *Worker) deliveryStatsLocked(d *Delivery) Stats {
 	if d.isHung() {
 		stats.HungHandlers = 1
 	}
-	if d.entry.State() == sched.Hung { // It has been hung for GracePeriod, so its slot has gone to other messages.
+	if d.entry.State() == sched.Hung { // The handler has been hung for GracePeriod, so its slot was released.
 		stats.LeakedHandlers = 1
 	}
 	return stats
 }
 
-// receivingRecoveredLocked reports whether receiving works again, although no message has come since it failed.
+// receivingRecoveredLocked reports whether receiving has recovered from its last error, even if no message has arrived
+// since.
 func (w *Worker) receivingRecoveredLocked(lastResponse time.Time) bool {
-	if w.caps.LastPoll != nil { // This source reports even the polls that bring no messages.
+	if w.caps.LastPoll != nil { // This source also reports empty polls.
 		return lastResponse.After(w.receiveFailedAt)
 	}
-	// An empty queue gives no other sign of life than a receive that lasts a while without failing.
+	// If the queue is empty, the only sign of recovery is a receive that blocks for a while without failing.
 	const aWhile = 30 * time.Second
 	return w.polledAt.After(w.receiveFailedAt) && time.Since(w.polledAt) >= aWhile
 }
@@ -194,13 +196,15 @@ func latestTime(a, b time.Time) time.Time {
 	return a
 }
 
-// The rest of this file says when only a restart can help the worker.
+// The rest of this file detects stalls: conditions that only a restart can fix.
 
-// MaxHungTime is how long one call may ignore its ended context while other work goes on. Its operation never ends
-// without a restart, but a restart leaves its outcome unknown. So this outlasts Linux's 15 minutes of TCP retries.
+// MaxHungTime is how long a single call may ignore cancellation before an otherwise healthy worker is reported as
+// stalled. Without a restart the call's operation would never finish, but a restart leaves its outcome unknown, so the
+// limit is set well above the 15 minutes that Linux spends on TCP retries.
 const MaxHungTime = 30 * time.Minute
 
-// stallTimeout is long, because the retries of one message, or one hanging call, can take minutes in a healthy worker.
+// stallTimeout returns how long the worker may go without progress before it counts as stalled. The timeout is generous
+// because retrying one message, or waiting for one hanging call, can take minutes even in a healthy worker.
 func (w *Worker) stallTimeout() time.Duration {
 	return max(5*time.Minute, w.cfg.StoreTimeout+time.Minute)
 }
@@ -217,13 +221,13 @@ func (w *Worker) detectStallLocked(h Health, sourceStuck error) error {
 	case sourceStuck != nil:
 		return sourceStuck
 	}
-	// Nothing could start while the gate was blocked, as in a pause, so that time does not count.
+	// Nothing can start while the gate is blocked (during a pause, for example), so exclude that time.
 	progressAt := latestTime(w.progressAt, w.gate.clearedAt)
 	if err := w.detectDeliveryStallLocked(h, progressAt); err != nil {
 		return err
 	}
-	// Silence shows a stuck source only if that source reports empty polls too (LastPoll), no error explains it, and
-	// the worker has room for messages and may receive.
+	// Silence means that the source is stuck only if it normally reports empty polls (LastPoll), there is no error to
+	// explain the silence, and the worker has capacity and is allowed to receive.
 	shouldPoll := w.caps.LastPoll != nil && h.ReceiveErr == nil && h.InFlight < w.cfg.Workers && !w.gate.isBlocked()
 	silent := time.Since(latestTime(progressAt, latestTime(h.LastReceive, w.polledAt)))
 	if shouldPoll && silent >= w.stallTimeout() {
@@ -233,7 +237,7 @@ func (w *Worker) detectStallLocked(h Health, sourceStuck error) error {
 	return nil
 }
 
-// detectDeliveryStallLocked looks at the messages that the worker holds.
+// detectDeliveryStallLocked returns an error if the messages that the worker holds are stuck.
 func (w *Worker) detectDeliveryStallLocked(h Health, progressAt time.Time) error {
 	if still := time.Since(latestTime(progressAt, w.stallResetAt)); still >= w.stallTimeout() &&
 		w.expectsAnyProgressLocked() {
@@ -254,7 +258,7 @@ func (w *Worker) detectDeliveryStallLocked(h Health, progressAt time.Time) error
 	return nil
 }
 
-// expectsAnyProgressLocked reports whether the held messages have no good reason to stand still.
+// expectsAnyProgressLocked reports whether any held message should be making progress right now.
 func (w *Worker) expectsAnyProgressLocked() bool {
 	// With this many hung handlers, the worker starts nothing until one returns. That must count as a stall.
 	if w.scheduler.CountInState(sched.Hung) >= w.cfg.Workers {
@@ -267,21 +271,21 @@ func (w *Worker) expectsAnyProgressLocked() bool {
 			healthy = healthy || !d.isHung()
 		}
 	}
-	// Messages may wait for the slot of a healthy handler as long as it takes.
+	// If all slots are busy and at least one handler is healthy, messages may legitimately wait indefinitely.
 	busy := healthy && running >= w.cfg.Workers
 	return !busy && slices.ContainsFunc(w.inFlight, w.expectsProgressLocked)
 }
 
-// withStallDetection runs the start's check or a ping.
-// Nothing starts until it returns, so a call that hangs is a stall.
+// withStallDetection runs call, which is the startup check or a ping, and makes Health report a stall if it hangs. Such
+// a hang could otherwise keep the worker from ever starting another message.
 func (w *Worker) withStallDetection(call func()) {
 	w.withLock(func() { w.checkingSince = time.Now() })
 	defer w.withLock(func() { w.checkingSince = time.Time{} })
 	call()
 }
 
-// findHungOperationLocked finds an operation whose limit is filled by handlers that have been hung for a time.
-// Other operations may still move, so nothing else would show that this one never starts again.
+// findHungOperationLocked finds an operation whose slots are all taken by handlers that have been hung for atLeast or
+// longer. Other operations may still be making progress, so no other check would notice that this one is stuck.
 func (w *Worker) findHungOperationLocked(atLeast time.Duration) (operation string, ok bool) {
 	hung := map[string]int{}
 	for _, d := range w.inFlight {
@@ -296,17 +300,18 @@ func (w *Worker) findHungOperationLocked(atLeast time.Duration) (operation strin
 	return "", false
 }
 
-// expectsProgressLocked reports whether a delivery waits for anything but its handler, its delay or an outage.
+// expectsProgressLocked reports whether d should be making progress, meaning that it is not waiting for its handler, a
+// retry delay or the end of an outage.
 func (w *Worker) expectsProgressLocked(d *Delivery) bool {
 	storeUp := !w.gate.isBlockedBy(storeDown)
 	switch d.entry.State() {
-	case sched.Blocked: // It is behind another of its FIFO group or key. Unless it may stay there, a nack is due.
+	case sched.Blocked: // A delivery behind its lane's head should be nacked, unless it is allowed to keep waiting.
 		return storeUp && !w.canWaitForHeadLocked(d)
 	case sched.Ready: // It should start, unless failures or its operation's limit hold it back.
 		return storeUp && !w.scheduler.IsThrottled(&d.entry)
-	case sched.Running, sched.Hung: // A run may take any time, but the work around it, such as the claim, may not.
+	case sched.Running, sched.Hung: // The handler may run indefinitely, but other work, such as the claim, may not.
 		return d.runState.Load() == 0
-	case sched.Delayed: // It waits for the time of its retry.
+	case sched.Delayed: // The delivery is waiting for its retry delay to elapse.
 		return false
 	case sched.Settling: // The broker should respond to its ack, nack or dead letter.
 	}

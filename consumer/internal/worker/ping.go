@@ -9,12 +9,13 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/safecall"
 )
 
-// SuspectStoreOutage is for a running task that keeps retrying a write. If such tasks fill all slots, no claim can
-// discover the outage, and the waiting messages would never go to other workers.
+// SuspectStoreOutage makes the worker ping the store. A running task calls it when it has to keep retrying a write.
+// Without it, such tasks could fill every slot, leaving no new claim to detect the outage, and the waiting messages
+// would never be released to other workers.
 func (d *Delivery) SuspectStoreOutage() {
 	d.w.mu.Lock()
 	defer d.w.mu.Unlock()
-	if !d.w.batchMode && !d.isWorkerStopping() { // In both cases, the waiting messages go back anyway.
+	if !d.w.batchMode && !d.isWorkerStopping() { // In both cases, the waiting messages are requeued anyway.
 		d.w.startPingsLocked()
 	}
 }
@@ -26,8 +27,9 @@ func (w *Worker) startPingsLocked() {
 	}
 }
 
-// pingStoreUntilUp runs after a call to the store has failed. While its pings fail too, the worker receives and starts
-// no messages, because it could not claim their keys. A provider has no such loop: only a real message can test it.
+// pingStoreUntilUp pings the store after a failed call, until a ping succeeds. While the pings fail, the worker neither
+// receives nor starts messages, because it would be unable to claim their keys. There is no equivalent for the
+// provider, which can be probed only with a real message.
 func (w *Worker) pingStoreUntilUp(stop context.Context) {
 	delays := backoff.Exponential{Base: 100 * time.Millisecond, Max: 15 * time.Second}
 	for w.checkStoreDown(stop) && backoff.Sleep(stop, delays.Next()) {
@@ -35,20 +37,21 @@ func (w *Worker) pingStoreUntilUp(stop context.Context) {
 	}
 }
 
-// checkStoreDown pings once, and stops or resumes the receiving and starting of messages.
+// checkStoreDown pings the store once, blocks or unblocks intake accordingly, and reports whether the store is down.
 func (w *Worker) checkStoreDown(stop context.Context) bool {
 	var err error
 	w.withStallDetection(func() { err = w.pingStore(stop) })
-	down := err != nil && stop.Err() == nil // A ping that a shutdown has canceled says nothing about the store.
+	down := err != nil && stop.Err() == nil // A ping canceled by shutdown does not mean that the store is down.
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.pinging = down // While it is set, further store errors start no second loop.
+	w.pinging = down // Keeps further store errors from starting a second ping loop.
 	changed := w.setIntakeBlockedLocked(storeDown, down)
 	if down {
 		w.storeOutage.recordError(err, time.Now())
 		w.reportStoreOutageLocked()
 	} else if changed && err == nil {
-		// Only a success after a failed ping shows a recovery. If the first ping works, writes may still be failing.
+		// Only a success after a failed ping counts as recovery. If the very first ping succeeds, writes may still be
+		// failing.
 		w.noteStoreRecoveryLocked()
 	}
 	return down

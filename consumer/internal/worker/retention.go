@@ -11,9 +11,9 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// This file keeps a message from expiring while it waits. [retrypolicy.Retention] has the rules. Every nack passes
-// through FitToRetention, and every message that waits in memory through endHoldIfOldLocked. Age only ends waits: it
-// never keeps a message from starting.
+// This file keeps a message from expiring while it waits; see [retrypolicy.Retention] for the rules. Every nack passes
+// through FitToRetention, and every message waiting in memory is checked by endHoldIfOldLocked. A message's age can cut
+// a wait short, but never prevents the message from starting.
 
 func (d *Delivery) retention() retrypolicy.Retention {
 	return retrypolicy.Retention{
@@ -22,22 +22,23 @@ func (d *Delivery) retention() retrypolicy.Retention {
 	}
 }
 
-// ReportFailure reports that the message has failed, or has an unknown outcome. A message that only waits for its turn,
-// as behind a rate limit or a running duplicate, is kept for longer.
+// ReportFailure reports that the message failed or has an unknown outcome. As its retention runs out, such a message
+// leaves the queue sooner than one that is merely waiting, for example on a rate limit or a running duplicate.
 func (d *Delivery) ReportFailure() { d.failedAt = cmp.Or(d.failedAt, time.Now()) }
 
-// IsTooOldToWait reports whether FitToRetention would make a dead letter of a nack.
+// IsTooOldToWait reports whether FitToRetention would turn a nack into a dead letter.
 func (d *Delivery) IsTooOldToWait() bool {
 	return d.retention().IsEnding(time.Now()) && !d.w.hasRetryTopic() && d.HasDeadLetterQueue()
 }
 
-// HasDeadLetterQueue reports whether the message can leave its queue without a success.
+// HasDeadLetterQueue reports whether the source has a dead-letter queue to move the message to.
 func (d *Delivery) HasDeadLetterQueue() bool { return !d.w.noDeadLetterQueue.Load() }
 
 func (w *Worker) hasRetryTopic() bool { return w.caps.RetryTopicAfter > 0 }
 
-// FitToRetention shortens a nack's delay, or takes a message that may wait no longer out of its queue.
-// The worker applies it to every settlement, so a task needs it only to log what will happen.
+// FitToRetention shortens a nack's delay to fit the broker's retention period. If the message cannot wait any longer,
+// the returned settlement moves it to the dead-letter queue or a retry topic. The worker applies FitToRetention itself,
+// so a task needs to call it only to log what will happen.
 func (d *Delivery) FitToRetention(s queue.Settlement) queue.Settlement {
 	if s.Disposition != queue.Nacked {
 		return s
@@ -58,18 +59,19 @@ func (d *Delivery) FitToRetention(s queue.Settlement) queue.Settlement {
 	return s
 }
 
-// endHoldIfOldLocked settles a waiting head that may be held no longer. Otherwise it sets the timer for that moment.
+// endHoldIfOldLocked settles a waiting lane head if it is too close to the end of its retention to be held any longer.
+// Otherwise it arms the timer for when that will be the case.
 func (w *Worker) endHoldIfOldLocked(d *Delivery, now time.Time) {
 	retention, e := d.retention(), &d.entry
 	if retention.IsYoung(now.Add(monitorInterval)) { // The next tick is soon enough.
 		return
 	}
-	if e.State() != sched.Delayed && !w.scheduler.IsThrottled(e) && !w.gate.isBlocked() { // It gets the next slot.
+	if e.State() != sched.Delayed && !w.scheduler.IsThrottled(e) && !w.gate.isBlocked() { // Only needs a free slot.
 		return
 	}
-	// After an outage, a message only waits for its turn. So do all while the store is down: no worker would receive
-	// one that went back, and no later record of its key could run in its place. But in the last minutes of such an
-	// outage, a failed record must leave its topic too.
+	// Once an outage is over, treat the message as merely waiting rather than failing. Do the same while the store is
+	// down, because no worker would receive a requeued message and no later record with its key could run instead. But
+	// if the store is still down in the last minutes of the retention period, a failed record must leave its topic.
 	storeIsDown := w.gate.isBlocked()
 	inOutage := e.IsInOutage(now) && !storeIsDown
 	if failing := inOutage || storeIsDown && retention.IsAlmostOver(now); !failing {
@@ -80,8 +82,9 @@ func (w *Worker) endHoldIfOldLocked(d *Delivery, now time.Time) {
 		w.settleAsyncLocked(d, settlementResult{Settlement: d.orderPreservingNack(0)}) // FitToRetention does the rest.
 		return
 	}
-	// Until then, it uses up its receives as in a plain loop, so that its queue can dead-letter it in time even if the
-	// worker may not. A partial one stays, because each return would let the worker leave another half done.
+	// Until the deadline, keep requeuing the message as a plain receive loop would. That raises its receive count, so
+	// the queue can dead-letter it in time even if the worker is not permitted to. A partially completed message stays,
+	// because each requeue would let the worker leave another message half done.
 	returns := inOutage && w.visibility > 0 && !e.CountsAsPartial()
 	since := d.lane.headSince
 	if returns && w.checkDueOrArmTimerLocked(since.Add(retention.Limit(retention.Period, since)), now) {
