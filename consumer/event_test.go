@@ -78,7 +78,7 @@ func TestCountsOfWhatCouldNotBeDeadLettered(t *testing.T) {
 		if n := w.Counts(); n.Invalid[deadletter.MissingKey] != 1 || n.Nacked != 1 || len(n.DeadLettered) != 0 {
 			t.Errorf("counts %+v, want a missing key, a nack, no dead letter", n)
 		}
-		want := "could not be dead-lettered; it will come back"
+		want := "could not be dead-lettered; it will be redelivered"
 		if !strings.Contains(log.String(), want) || !strings.Contains(log.String(), deadletter.MissingKey) {
 			t.Errorf("the log does not say that it %s, and for what reason it was to be:\n%s", want, log)
 		}

@@ -97,7 +97,7 @@ func TestDeniedDeadLetterReturnsEachSecondWithoutARun(t *testing.T) {
 		h.RunWorkerFor(2500 * time.Millisecond)
 		h.WantRuns("k", 1)
 		wantLines(t, log, "could not be dead-lettered; the queue will move it", 1)
-		wantLines(t, log, "could not be dead-lettered; it will come back", 0)
+		wantLines(t, log, "could not be dead-lettered; it will be redelivered", 0)
 	})
 }
 

@@ -84,12 +84,12 @@ func (w *Worker) drain(forHandlers, forSettling time.Duration) {
 	const reportEvery = 5 * time.Second
 	report := time.Tick(reportEvery)
 
-	if w.awaitDrained(done, report, forHandlers, "their contexts end") {
+	if w.awaitDrained(done, report, forHandlers, "cancel handlers") {
 		return
 	}
 	w.cancelWork(sentinel.ErrDraining)
 	defer time.AfterFunc(w.cfg.GracePeriod, w.cancelGrace).Stop()
-	if w.awaitDrained(done, report, w.cfg.GracePeriod+forSettling, "they are left behind") {
+	if w.awaitDrained(done, report, w.cfg.GracePeriod+forSettling, "abandon handlers") {
 		return
 	}
 	// The remaining runs are ignoring cancellation or still recording their outcomes. Abandon their messages: stop
@@ -98,9 +98,9 @@ func (w *Worker) drain(forHandlers, forSettling time.Duration) {
 	w.withLock(func() { left = w.abandonRunningLocked() })
 	close(w.abandon)
 	for _, args := range left {
-		w.log.Warn("stopping: a running handler is left behind, and its effect may still happen", args...)
+		w.log.Warn("stopping: abandoning a running handler; its side effect may still happen", args...)
 	}
-	w.awaitDrained(done, report, abandonTimeout, "the stop is over")
+	w.awaitDrained(done, report, abandonTimeout, "finish shutdown")
 }
 
 // awaitDrained reports whether done is closed within limit. While waiting, it periodically logs the drain's progress.
@@ -127,7 +127,7 @@ func (w *Worker) awaitDrained(done <-chan struct{}, report <-chan time.Time, lim
 
 func (w *Worker) drainAndLog() {
 	h := w.Health()
-	w.log.Info("stopping: nothing more is received or started",
+	w.log.Info("stopping: no longer receiving or starting messages",
 		"held", h.InFlight, "running", h.Running, "drain_timeout", w.cfg.DrainTimeout.String())
 	w.drain(w.cfg.DrainTimeout, drainSettleTimeout)
 }

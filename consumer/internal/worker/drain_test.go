@@ -373,8 +373,8 @@ func TestDrainTellsItsProgress(t *testing.T) {
 		w.Stop()
 		text := log.String()
 		for _, want := range []string{
-			`msg="stopping: nothing more is received or started" operation=pay`,
-			`msg="stopping: waiting for handlers" operation=pay running=3 held=3 left=18s then="their contexts end" ` +
+			`msg="stopping: no longer receiving or starting messages" operation=pay`,
+			`msg="stopping: waiting for handlers" operation=pay running=3 held=3 left=18s then="cancel handlers" ` +
 				`oldest_runs_for=6s key_hash=`,
 			`running=2 held=2 left=13s`,
 			`running=1 held=1 left=8s`,
@@ -385,7 +385,7 @@ func TestDrainTellsItsProgress(t *testing.T) {
 				t.Errorf("the log does not say %s:\n%s", want, text)
 			}
 		}
-		if strings.Contains(text, "is left behind") {
+		if strings.Contains(text, "abandoning a running handler") {
 			t.Errorf("the log warns of a handler that has returned:\n%s", text)
 		}
 		if n := strings.Count(text, "waiting for handlers"); n != 4 {
@@ -408,8 +408,8 @@ func TestDrainTellsWhatIsLeftBehind(t *testing.T) {
 		elapse(time.Second)
 		w.Stop()
 		for _, want := range []string{
-			`left=2s then="they are left behind"`,
-			`WARN msg="stopping: a running handler is left behind, and its effect may still happen" operation=pay ` +
+			`left=2s then="abandon handlers"`,
+			`WARN msg="stopping: abandoning a running handler; its side effect may still happen" operation=pay ` +
 				`key_hash=`,
 			`msg=stopped operation=pay took=22s held=0 received=1 acked=0 nacked=0 abandoned=1 dead_lettered=0`,
 		} {

@@ -215,7 +215,7 @@ func (w *Worker) detectStallLocked(h Health, sourceStuck error) error {
 	case !h.PausedSince.IsZero(): // A restart would end the pause.
 		return nil
 	case !w.checkingSince.IsZero() && time.Since(w.checkingSince) >= w.stallTimeout():
-		return fmt.Errorf("a check of the store or the source has ignored its context for over %v", w.stallTimeout())
+		return fmt.Errorf("a store or source check ignored its timeout and has been hung for over %v", w.stallTimeout())
 	case !w.health.Receiving || h.StoreErr != nil: // The worker is starting or stopping, or the store is down.
 		return nil //nolint:nilerr // A restart does not bring the store back.
 	case sourceStuck != nil:
@@ -231,7 +231,7 @@ func (w *Worker) detectStallLocked(h Health, sourceStuck error) error {
 	shouldPoll := w.caps.LastPoll != nil && h.ReceiveErr == nil && h.InFlight < w.cfg.Workers && !w.gate.isBlocked()
 	silent := time.Since(latestTime(progressAt, latestTime(h.LastReceive, w.polledAt)))
 	if shouldPoll && silent >= w.stallTimeout() {
-		return fmt.Errorf("the source has had neither a response from the broker nor an error for %v",
+		return fmt.Errorf("the source has not reported a broker response or an error for %v",
 			silent.Round(time.Second))
 	}
 	return nil
@@ -241,18 +241,18 @@ func (w *Worker) detectStallLocked(h Health, sourceStuck error) error {
 func (w *Worker) detectDeliveryStallLocked(h Health, progressAt time.Time) error {
 	if still := time.Since(latestTime(progressAt, w.stallResetAt)); still >= w.stallTimeout() &&
 		w.expectsAnyProgressLocked() {
-		return fmt.Errorf("nothing has moved for %v: %d messages are held, %d handlers run, "+
-			"and %d of these ignore their ended contexts",
+		return fmt.Errorf("no progress for %v: %d messages held, %d handlers running, "+
+			"%d of them ignoring cancellation",
 			still.Round(time.Second), h.InFlight, h.Running, h.HungHandlers)
 	}
 	if operation, ok := w.findHungOperationLocked(w.stallTimeout()); ok {
-		return fmt.Errorf("all handlers of the operation %q still run, "+
-			"although their contexts ended over %v ago", operation, w.stallTimeout())
+		return fmt.Errorf("all handlers for operation %q are still running "+
+			"more than %v after their contexts were canceled", operation, w.stallTimeout())
 	}
 	for _, d := range w.inFlight {
 		if d.entry.State() == sched.Hung && d.isHung() && time.Since(d.hungSince) >= MaxHungTime {
-			return fmt.Errorf("a handler, notice or sender of the operation %q still runs, "+
-				"although its context ended over %v ago", d.Scope.Operation, MaxHungTime)
+			return fmt.Errorf("a handler, GiveUp callback or outbox sender for operation %q is still running "+
+				"more than %v after its context was canceled", d.Scope.Operation, MaxHungTime)
 		}
 	}
 	return nil

@@ -141,7 +141,7 @@ func TestHungHandlersAreAStall(t *testing.T) {
 			t.Errorf("health %+v, want three that hang, and no stall yet", h)
 		}
 		elapse(2 * time.Minute)
-		if h := w.Health(); h.Live() || h.Ready() || !strings.Contains(h.Stalled.Error(), "3 of these ignore") {
+		if h := w.Health(); h.Live() || h.Ready() || !strings.Contains(h.Stalled.Error(), "3 of them ignoring") {
 			t.Errorf("stalled: %v, want the three named", h.Stalled)
 		}
 		close(release)

@@ -346,7 +346,7 @@ func TestSourceThatHandsOutNothing(t *testing.T) {
 		h.Source, h.Config.Logger = nils{h.Queue}, slog.New(slog.NewTextHandler(&log, nil))
 		h.Queue.Send(message("k", `{"amount":1}`))
 		h.RunWorkerFor(time.Minute)
-		if !strings.Contains(log.String(), "a message that is nil") {
+		if !strings.Contains(log.String(), "a nil message") {
 			t.Errorf("the log says %q, want that a message was nil", log.String())
 		}
 		h.WantRuns("k", 1)

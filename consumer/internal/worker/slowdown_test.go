@@ -51,7 +51,7 @@ func TestSlowedWorkerSaysSoAndStaysLive(t *testing.T) {
 				t.Fatalf("got %+v, want it slowed since %v", h, since)
 			}
 			if strings.Count(log.String(), `ERROR msg="most outcomes are unknown`) != 1 ||
-				strings.Count(log.String(), `INFO msg="the operation runs at full speed again`) != ends {
+				strings.Count(log.String(), `INFO msg="the operation is no longer throttled`) != ends {
 				t.Fatalf("want one start and %d ends of a slowdown in the log:\n%s", ends, log.String())
 			}
 		}
