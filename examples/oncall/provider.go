@@ -16,17 +16,18 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// The orders, named by what happens to them during the outage.
+// Order IDs, named after what happens to each order during the outage.
 const (
 	paidNormally    = "order-16"
 	responseLost    = "order-17"
 	unavailable     = "order-18"
 	requestLost     = "order-19"
 	alsoUnavailable = "order-20"
-	overlooked      = "order-123" // Its response is lost too, and a colleague then takes it for unpaid.
+	overlooked      = "order-123" // Its response is also lost, and a colleague wrongly concludes that it is unpaid.
 )
 
-// A provider pays refunds and payouts. It does not recognize a repeated request, so a wrong decision pays twice.
+// A provider is a fake payment provider for refunds and payouts. It does not deduplicate requests, so a wrong decision
+// by the operator causes a duplicate payment.
 type provider struct {
 	orders, payouts []string
 	up              atomic.Bool
@@ -44,7 +45,7 @@ type refund struct {
 // Labels are shown to the operator on call.
 func (r refund) Labels() map[string]string { return map[string]string{"amount": r.Amount + " EUR"} }
 
-// refund is the worker's handler. It writes a credit note, and then pays.
+// refund is the refund worker's handler. It issues a credit note and then pays the refund.
 func (p *provider) refund(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
 	order := op.Key().ID
 	outage := !p.up.Load()
@@ -81,7 +82,7 @@ func (p *provider) recordPayment(paid payment) (id string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if slices.ContainsFunc(p.paid, func(earlier payment) bool { return earlier.id == paid.id }) {
-		paid.id = fmt.Sprint("re_", 900+len(p.paid)) // A second payment has an id of its own.
+		paid.id = fmt.Sprint("re_", 900+len(p.paid)) // Give a duplicate payment its own ID.
 	}
 	p.paid = append(p.paid, paid)
 	return paid.id
@@ -97,7 +98,8 @@ func (p *provider) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	}
 }
 
-// printPaymentCounts says how often each order was paid. It returns an error for each second payment.
+// printPaymentCounts prints how many times each order was paid. It returns an error that lists any orders that were
+// paid more than once.
 func (p *provider) printPaymentCounts(stdout io.Writer) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -116,10 +118,10 @@ func (p *provider) printPaymentCounts(stdout io.Writer) (err error) {
 	return err
 }
 
-// The payouts, named by what happens to them during the outage.
+// Payout IDs, named after what happens to each payout during the outage.
 const (
 	partial = "w52/ann+shop@example.com" // Its money is reserved, but the bank rejects the transfer.
-	keyless = "w52/bob@example.com"      // A newer producer sends it, and the worker cannot find its key.
+	keyless = "w52/bob@example.com"      // Comes from a newer producer, so the worker cannot find its key.
 )
 
 func samplePayouts() map[string]payout {
@@ -131,7 +133,7 @@ func samplePayouts() map[string]payout {
 
 type payout struct {
 	ID        string `json:"id,omitempty"`
-	Reference string `json:"reference,omitempty"` // the new name of ID
+	Reference string `json:"reference,omitempty"` // replaces ID in messages from newer producers
 	Amount    string `json:"amount"`
 	Account   string `json:"account"`
 }
@@ -141,8 +143,8 @@ func (p payout) Labels() map[string]string {
 	return map[string]string{"amount": p.Amount + " EUR", "account": p.Account}
 }
 
-// payoutKey plays two releases of the worker: the one after the outage knows the new field.
-// A real key function must always return the same key.
+// payoutKey simulates a worker upgrade: it reads the new Reference field only after the outage. A real key function
+// must always return the same key for a given message.
 func (p *provider) payoutKey(_ context.Context, m *queue.Message) (key string, ignore bool, _ error) {
 	var v payout
 	err := json.Unmarshal(m.Body, &v)
@@ -152,7 +154,7 @@ func (p *provider) payoutKey(_ context.Context, m *queue.Message) (key string, i
 	return v.ID, false, err
 }
 
-// payout is the second worker's handler. It reserves the money, and then transfers it.
+// payout is the payout worker's handler. It reserves the money and then transfers it.
 func (p *provider) payout(ctx context.Context, op *dedupe.Operation, v payout) (string, error) {
 	_, err := dedupe.Step(ctx, op, "reserve", func(context.Context, string) (string, error) { return "hold_1", nil })
 	if err != nil {

@@ -32,7 +32,7 @@ func createQueue(ctx context.Context, client *sqs.Client, name string) (url stri
 	return *out.QueueUrl, nil
 }
 
-// sendRefund asks for a refund, as a producer would.
+// sendRefund enqueues a refund request, as a producer would.
 func sendRefund(ctx context.Context, client *sqs.Client, url, key string) error {
 	now := time.Now().UTC().Format(time.RFC3339)
 	_, err := client.SendMessage(ctx, &sqs.SendMessageInput{
@@ -45,9 +45,9 @@ func sendRefund(ctx context.Context, client *sqs.Client, url, key string) error 
 	return err
 }
 
-// enqueuePayout sends a payout, whose key is in its body.
+// enqueuePayout sends a payout message, which carries its idempotency key in the body rather than in an attribute.
 func enqueuePayout(ctx context.Context, client *sqs.Client, url string, p payout) error {
-	body, _ := json.Marshal(p) // Strings never fail.
+	body, _ := json.Marshal(p) // Marshaling a struct of strings cannot fail.
 	_, err := client.SendMessage(ctx, &sqs.SendMessageInput{
 		QueueUrl: &url, MessageBody: new(string(body)),
 		MessageAttributes: map[string]types.MessageAttributeValue{

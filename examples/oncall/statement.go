@@ -14,10 +14,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file stages the -statement drill. An operator's wrong decision pays one refund twice, while every record says
-// "completed". The user finds the second payment by comparing the records with the provider's CSV statement.
+// This file implements the -statement drill. An operator's mistake causes one refund to be paid twice, even though
+// every record is "completed". The user finds the duplicate by comparing the records with the provider's CSV statement.
 
-// statementDrillOrders returns the orders of the drill for finance. Only one of them goes wrong.
+// statementDrillOrders returns the order IDs for the -statement drill. Only one of these orders goes wrong.
 func statementDrillOrders() (orders []string) {
 	for n := 101; n <= 140; n++ {
 		orders = append(orders, fmt.Sprint("order-", n))
@@ -25,7 +25,8 @@ func statementDrillOrders() (orders []string) {
 	return orders
 }
 
-// openStatementShell lets a colleague make a mistake, and then opens a shell with the statement, and the console.
+// openStatementShell simulates a colleague's mistake, starts the console, and opens a shell in a directory that
+// contains the provider's statement.
 func openStatementShell(ctx context.Context, d *incidentDrill, stdout, stderr io.Writer) (err error) {
 	if err := d.simulateMistakenRetry(ctx); err != nil {
 		return err
@@ -53,8 +54,8 @@ func openStatementShell(ctx context.Context, d *incidentDrill, stdout, stderr io
 	return errors.Join(err, shellErr)
 }
 
-// simulateMistakenRetry plays a colleague who overlooks a payment in the provider's dashboard,
-// and lets the refund run again.
+// simulateMistakenRetry simulates a colleague who overlooks a payment in the provider's dashboard and allows the refund
+// to be retried.
 func (d *incidentDrill) simulateMistakenRetry(ctx context.Context) error {
 	rec, err := d.operator.Load(ctx, dedupe.Key{Operation: "refund", ID: overlooked})
 	if err != nil {
@@ -67,7 +68,7 @@ func (d *incidentDrill) simulateMistakenRetry(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// A copy of the message spares the wait for its redelivery.
+	// Send a duplicate of the message rather than wait for the original to be redelivered.
 	if err := sendRefund(ctx, d.client, d.refunds, overlooked); err != nil {
 		return err
 	}
@@ -84,7 +85,8 @@ func (d *incidentDrill) simulateMistakenRetry(ctx context.Context) error {
 	return nil
 }
 
-// statementCSV is the provider's export. Like a real one, it knows the idempotency key that we sent, but not our order.
+// statementCSV returns the provider's statement. Like a real one, it includes the idempotency key that we sent but not
+// our order ID.
 func (p *provider) statementCSV() []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,10 +1,11 @@
-// Command payout runs payouts through crashes, timeouts, declines and unreliable webhooks. It needs only Go.
+// Command payout demonstrates payouts that survive crashes, timeouts, declines and unreliable webhooks. It requires
+// only Go to run.
 //
 //	go run ./examples/payout         shows what happens to six payouts
 //	go run ./examples/payout -json   runs 500 payouts with random faults
 //
-// Both end with one line of counts, and fail if a payout was paid twice or not at all.
-// The application to copy is in the folder pay. The folder internal/demo simulates everything around it.
+// Both modes finish by printing a summary line, and fail if any payout was paid twice or not at all. The application to
+// copy is in the pay directory; internal/demo simulates its environment.
 package main
 
 import (

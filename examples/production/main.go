@@ -1,4 +1,4 @@
-// Command production is a Kafka worker with metrics, traces and probes. README.md says how to deploy it.
+// Command production is a Kafka worker with metrics, traces and probes. See README.md for how to deploy it.
 package main
 
 import (
@@ -27,10 +27,11 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// A stop takes up to drain + 13 s + flush. If you raise either, raise terminationGracePeriodSeconds in worker.yaml too.
+// Shutdown takes up to drain + flush, plus 13 seconds if calls hang. If you raise either constant, also raise
+// terminationGracePeriodSeconds in worker.yaml.
 const (
-	drain = 15 * time.Second // for running handlers, after SIGTERM
-	flush = time.Second      // for the last spans
+	drain = 15 * time.Second // how long running handlers have to finish after SIGTERM
+	flush = time.Second      // how long to wait for the remaining spans to be exported
 )
 
 // Email is the body of a message.
@@ -43,7 +44,7 @@ func sendMail(context.Context, Email) error { return nil } // Call your mail ser
 func main() {
 	log := slog.New(slog.NewJSONHandler(os.Stderr, nil))
 	slog.SetDefault(log)
-	listener, err := net.Listen("tcp", cmp.Or(os.Getenv("LISTEN"), "127.0.0.1:9464")) //nolint:noctx // It is instant.
+	listener, err := net.Listen("tcp", cmp.Or(os.Getenv("LISTEN"), "127.0.0.1:9464")) //nolint:noctx // Doesn't block.
 	if err == nil {
 		err = run(listener, sendMail)
 	}
@@ -58,7 +59,7 @@ func run(listener net.Listener, send func(context.Context, Email) error) error {
 	defer stop()
 
 	metrics, metricsErr := prometheus.New(prometheus.WithoutScopeInfo())
-	spans, spansErr := otlptracehttp.New(ctx) // It reads OTEL_EXPORTER_OTLP_ENDPOINT.
+	spans, spansErr := otlptracehttp.New(ctx) // The exporter reads OTEL_EXPORTER_OTLP_ENDPOINT.
 	if err := errors.Join(metricsErr, spansErr); err != nil {
 		return err
 	}
@@ -66,7 +67,7 @@ func run(listener net.Listener, send func(context.Context, Email) error) error {
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flush)
 		defer cancel()
-		_ = traces.Shutdown(ctx) // Lost spans are no reason to report a failure.
+		_ = traces.Shutdown(ctx) // Losing spans should not make the worker exit with an error.
 	}()
 	tel, err := telemetry.New(telemetry.Config{
 		System: telemetry.Kafka, Destination: "mail",
@@ -94,6 +95,6 @@ func run(listener net.Listener, send func(context.Context, Email) error) error {
 	mux.Handle("/metrics", promhttp.Handler())
 	mux.Handle("/", consumer.Probes(worker))
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}
-	go func() { _ = server.Serve(listener) }() // If it fails, so does the liveness probe.
+	go func() { _ = server.Serve(listener) }() // If Serve fails, so does the liveness probe.
 	return worker.Run(ctx)
 }

@@ -1,5 +1,5 @@
-// Command protobuf ships each order once. The orders come from two Kafka topics, and are encoded with Protobuf.
-// docs/kafka.md explains it.
+// Command protobuf consumes Protobuf-encoded orders from two Kafka topics and ships each order once. See docs/kafka.md
+// for details.
 package main
 
 //go:generate protoc --go_out=. order.proto
@@ -27,14 +27,15 @@ func decode(_ context.Context, m *queue.Message) (*Order, error) {
 	return order, proto.Unmarshal(m.Body, order)
 }
 
-// orderID is the idempotency key. An order without an id is dead-lettered.
+// orderID returns the order's ID for use as the idempotency key. An order without an ID is dead-lettered.
 func orderID(ctx context.Context, m *queue.Message) (key string, ignore bool, err error) {
 	order, err := decode(ctx, m)
 	return order.GetId(), false, err
 }
 
-// values tells a retry from another order with the same id. The bytes cannot, because a map's order varies.
-// If this list changes, retries of earlier orders are dead-lettered.
+// values returns the fields that distinguish a retry from a different order with the same ID. The raw bytes are
+// unsuitable because Protobuf encodes map entries in no fixed order. If you change this list, retries of earlier orders
+// are dead-lettered.
 func values(ctx context.Context, m *queue.Message) (any, error) {
 	order, err := decode(ctx, m)
 	return []any{order.GetAddress(), order.GetQuantities()}, err
@@ -62,7 +63,7 @@ func config(brokers []string) consumer.Config {
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // A second Ctrl-C ends the process at once.
+	context.AfterFunc(ctx, stop) // A second Ctrl-C exits immediately.
 	if err := consumer.Run(ctx, config(strings.Split(os.Getenv("KAFKA_BROKERS"), ","))); err != nil {
 		log.Fatal(err)
 	}

@@ -9,10 +9,10 @@ import (
 	"strings"
 )
 
-// sendMail stands in for your mail server. Replace it with a call to yours.
-// It rejects the first mail to busy@example.com, and hangs at the first mail to slow@example.com.
+// sendMail simulates a mail server. Replace it with a call to your own. It rejects the first email to busy@example.com
+// and hangs on the first email to slow@example.com.
 func sendMail(ctx context.Context, e Email) error {
-	// The file outlives the worker. It is missing at first.
+	// Track attempts in a file so that they survive a restart. The file does not exist on the first run.
 	tried, _ := os.ReadFile("tried.txt")
 	if err := os.WriteFile("tried.txt", fmt.Appendln(tried, e.To), 0o600); err != nil { //nolint:gosec // a fixed path
 		return err

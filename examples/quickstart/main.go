@@ -1,4 +1,4 @@
-// Command quickstart sends welcome mails. It is the worker of the README's quick start.
+// Command quickstart sends welcome emails. It is the worker used in the README's quick start.
 package main
 
 import (
@@ -39,7 +39,7 @@ func logDuplicate(_ context.Context, e consumer.Event) {
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // A clean stop takes up to 20 s. A second Ctrl-C ends the process at once.
+	context.AfterFunc(ctx, stop) // Graceful shutdown takes up to 20 seconds. A second Ctrl-C exits immediately.
 	if err := consumer.Run(ctx, config(sendMail)); err != nil {
 		log.Fatal(err)
 	}

@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	callTimeout       = 30 * time.Second // for one refund, or one call to SQS
-	receivePause      = 5 * time.Second  // after a receive has failed
+	callTimeout       = 30 * time.Second // timeout for one refund or one SQS call
+	receivePause      = 5 * time.Second  // how long to wait after a failed receive
 	pollSeconds       = 20               // the longest poll that SQS allows
-	visibilityTimeout = 2 * time.Minute  // covers the refund, the writing of its outcome, and the delete
+	visibilityTimeout = 2 * time.Minute  // long enough to pay, store the outcome and delete the message
 	maxDelay          = 11 * time.Hour   // SQS hides a message for at most 12 hours after the receive
-	giveUpAfter       = 24 * time.Hour   // keep it below the queue's retention, after which SQS drops the message
-	maxAttributes     = 10               // of one SQS message
+	giveUpAfter       = 24 * time.Hour   // must be below the queue's retention period, or SQS drops the message
+	maxAttributes     = 10               // the SQS limit on attributes per message
 )
 
-// A loop receives refunds, and pays each once. It deletes a message only after [dedupe.Do] has said so, or after its
-// copy is in the dead-letter queue. So a crash at any point causes a redelivery, and loses nothing.
+// A loop receives refund requests and pays each one once. It deletes a message only when [dedupe.Do] tells it to, or
+// after copying it to the dead-letter queue, so a crash at any point causes a redelivery rather than a lost message.
 type loop struct {
 	sqs                *sqs.Client
 	queue, deadLetters string // URLs
@@ -36,7 +36,7 @@ type loop struct {
 	log                *slog.Logger
 }
 
-// run handles messages until ctx ends. For more throughput, call it from several goroutines.
+// run handles messages until ctx is done. For more throughput, call it from several goroutines.
 func (l *loop) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		messages, err := l.receive(ctx)
@@ -53,7 +53,8 @@ func (l *loop) run(ctx context.Context) {
 	}
 }
 
-// receive takes one message. In a batch, messages could outwait their visibility timeout or overtake a failed one.
+// receive fetches one message at a time. In a batch, a message's visibility timeout could expire while it waits its
+// turn, or the message could overtake an earlier one that failed.
 func (l *loop) receive(ctx context.Context) ([]types.Message, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -69,7 +70,7 @@ func (l *loop) receive(ctx context.Context) ([]types.Message, error) {
 	return out.Messages, nil
 }
 
-// handle runs one message, and then deletes, delays or dead-letters it, as the reply says.
+// handle processes one message and then deletes, delays or dead-letters it, depending on the reply's Action.
 func (l *loop) handle(ctx context.Context, m types.Message) {
 	log := l.log.With("message_id", aws.ToString(m.MessageId))
 	reply, err := l.refund(ctx, m)
@@ -100,8 +101,9 @@ func (l *loop) delete(ctx context.Context, m types.Message) error {
 	return err
 }
 
-// minDelay is 1, 4, 16 or more visibility timeouts, up to an hour. Each retry costs a receive, so waits of seconds
-// would use up the queue's maxReceiveCount in a short outage.
+// minDelay returns the minimum retry delay, which starts at one visibility timeout and quadruples with each receive, up
+// to an hour. Each retry counts toward the queue's maxReceiveCount, so delays of a few seconds would exhaust it during
+// a short outage.
 func minDelay(m types.Message) time.Duration {
 	receives, _ := strconv.Atoi(m.Attributes["ApproximateReceiveCount"])
 	delay := visibilityTimeout
@@ -111,7 +113,7 @@ func minDelay(m types.Message) time.Duration {
 	return min(delay, time.Hour)
 }
 
-// delay hides a message for d. It rounds up, so that the message does not return too soon.
+// delay hides a message for d, rounded up so that the message is not redelivered too soon.
 func (l *loop) delay(ctx context.Context, m types.Message, d time.Duration) error {
 	_, err := l.sqs.ChangeMessageVisibility(ctx, &sqs.ChangeMessageVisibilityInput{
 		QueueUrl: &l.queue, ReceiptHandle: m.ReceiptHandle,
@@ -120,10 +122,11 @@ func (l *loop) delay(ctx context.Context, m types.Message, d time.Duration) erro
 	return err
 }
 
-// deadLetter sends the copy first, so a crash in between loses nothing.
+// deadLetter moves m to the dead-letter queue. It sends the copy before deleting the original, so a crash in between
+// loses nothing.
 func (l *loop) deadLetter(ctx context.Context, m types.Message) error {
 	attributes := map[string]types.MessageAttributeValue{}
-	if len(m.MessageAttributes) < maxAttributes { // The copy keeps its age, so Do can reject a late redrive.
+	if len(m.MessageAttributes) < maxAttributes { // Preserve the send time so that Do can reject a late redrive.
 		sent := timeAttribute(m, "SentTimestamp").Format(time.RFC3339)
 		attributes[createdAttribute] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &sent}
 	}

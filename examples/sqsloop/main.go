@@ -1,5 +1,5 @@
-// Command sqsloop shows dedupe.Do in an SQS loop of your own.
-// Copy the folder and replace callRefundProvider and memoryRefundTable.
+// Command sqsloop shows how to use dedupe.Do in your own SQS receive loop. Copy this directory and replace
+// callRefundProvider and memoryRefundTable.
 //
 //	go run ./examples/sqsloop QUEUE_URL DEAD_LETTER_QUEUE_URL TABLE
 //
@@ -56,11 +56,12 @@ func run(args []string) error {
 	return nil
 }
 
-// callRefundProvider stands for the call to your provider. Send downstreamKey as the provider's idempotency key.
+// callRefundProvider is a placeholder for the call to your provider. Send downstreamKey as the provider's idempotency
+// key.
 //
-// Return dedupe.Permanent(err) if the provider declines, and dedupe.NotCommitted(err) if it surely did nothing.
-// Make one request, with ctx. The step then stops an HTTP client that would repeat it.
-// Any other error, such as a timeout, marks the refund unknown. It then waits for an operator.
+// Make a single request and pass it ctx, so that the step can block automatic retries by the HTTP client. Return
+// dedupe.Permanent(err) if the provider declines the refund, and dedupe.NotCommitted(err) if you are certain that the
+// request had no effect. Any other error, such as a timeout, leaves the outcome unknown until an operator resolves it.
 func callRefundProvider(_ context.Context, downstreamKey string, r refund) (string, error) {
 	fmt.Printf("paying back %d cents of %q\n", r.Cents, r.Charge)
 	return "re_" + downstreamKey, nil

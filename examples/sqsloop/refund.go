@@ -24,7 +24,7 @@ type refund struct {
 	Cents  int64  `json:"cents"`
 }
 
-// refund pays back what a message asks for, once for each key.
+// refund pays the refund that m requests, once per idempotency key.
 func (l *loop) refund(ctx context.Context, m types.Message) (dedupe.Reply[string], error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -40,25 +40,26 @@ func (l *loop) refund(ctx context.Context, m types.Message) (dedupe.Reply[string
 	}
 	key := dedupe.Key{Operation: "refund", ID: aws.ToString(m.MessageAttributes[keyAttribute].StringValue)}
 	pay := func(ctx context.Context, op *dedupe.Operation) (string, error) { return l.payOnce(ctx, op, r) }
-	// An operator decides about an interrupted refund. If your provider accepts keys, use dedupe.SameKey.
+	// With AtMostOnce, an operator must resolve an interrupted refund. If your provider honors idempotency keys, use
+	// dedupe.SameKey instead.
 	return dedupe.Do(ctx, l.dedupe, key, body, dedupe.AtMostOnce(), pay,
 		dedupe.CreatedAt(created), dedupe.MessageID(aws.ToString(m.MessageId)))
 }
 
-// payOnce pays, and keeps the idempotency key, the downstream key and the refund's id in your own table.
+// payOnce pays the refund and saves the idempotency key, downstream key and refund ID in your own table.
 //
-// dedupe.Step records the provider's call, so that a later attempt gets its id and does not pay again. It also watches
-// the HTTP requests made with stepCtx, to stop a hidden retry. All other calls use ctx.
+// dedupe.Step records the call to the provider, so a later attempt gets the stored refund ID instead of paying again.
+// It also monitors the HTTP requests made with stepCtx in order to block hidden retries. All other calls use ctx.
 func (l *loop) payOnce(ctx context.Context, op *dedupe.Operation, r refund) (string, error) {
 	old, err := l.refunds.refundID(ctx, op.Key().ID)
 	if err != nil {
 		return "", dedupe.NotCommitted(err)
 	}
 	id, err := dedupe.Step(ctx, op, "refund", func(stepCtx context.Context, key string) (string, error) {
-		if old != "" { // It is a duplicate whose record has expired.
+		if old != "" { // The refund was already paid, but its record has expired.
 			return old, nil
 		}
-		// Only the provider's request may use the step's context, because Step counts those requests.
+		// Use ctx here. Step counts the requests made with stepCtx, so only the call to the provider may use it.
 		if err := l.refunds.saveDownstreamKey(ctx, op.Key().ID, key); err != nil {
 			return "", dedupe.NotCommitted(err)
 		}
@@ -69,12 +70,13 @@ func (l *loop) payOnce(ctx context.Context, op *dedupe.Operation, r refund) (str
 	}
 	// This write needs no step, because it is safe to repeat.
 	if err := l.refunds.saveRefundID(ctx, op.Key().ID, id); err != nil {
-		return "", dedupe.NotCommitted(err) // The next attempt gets the id without paying, and writes again.
+		return "", dedupe.NotCommitted(err) // The next attempt skips the payment and retries this write.
 	}
 	return id, nil
 }
 
-// createdAt is the earlier of the producer's time and the queue's. A redrive resets the queue's time.
+// createdAt returns the earlier of the producer's creation time and the SQS send time. The send time alone is not
+// enough, because a redrive resets it.
 func createdAt(m types.Message) (time.Time, error) {
 	sent := timeAttribute(m, "SentTimestamp")
 	attribute, ok := m.MessageAttributes[createdAttribute]
@@ -88,7 +90,8 @@ func createdAt(m types.Message) (time.Time, error) {
 	return created, err
 }
 
-// timeAttribute reads a system attribute. A missing one reads as 1970, so the message is dead-lettered.
+// timeAttribute parses a timestamp from a system attribute. A missing attribute yields the Unix epoch, which causes the
+// message to be dead-lettered as too old.
 func timeAttribute(m types.Message, name string) time.Time {
 	millis, _ := strconv.ParseInt(m.Attributes[name], 10, 64)
 	return time.UnixMilli(millis).UTC()

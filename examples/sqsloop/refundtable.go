@@ -5,20 +5,20 @@ import (
 	"sync"
 )
 
-// refundTable is your own table of refunds, by idempotency key. Its rows never expire, so they reveal a duplicate even
-// after claimonce's record has expired. Each write must be safe to repeat.
+// refundTable is your own table of refunds, indexed by idempotency key. Its rows never expire, so they reveal a
+// duplicate even after claimonce's record has expired. Each write must be safe to repeat.
 type refundTable interface {
-	refundID(ctx context.Context, key string) (string, error) // It returns "" if there is none.
+	refundID(ctx context.Context, key string) (string, error) // returns "" if no refund ID is stored for key
 	saveDownstreamKey(ctx context.Context, key, downstreamKey string) error
 	saveRefundID(ctx context.Context, key, refundID string) error
 }
 
-// memoryRefundTable forgets everything when the process ends. Replace it with your database.
+// memoryRefundTable is an in-memory refundTable that loses its data on exit. Replace it with your database.
 type memoryRefundTable struct{ rows sync.Map }
 
 type row struct {
-	downstreamKey string // An operator can search for it at the provider.
-	refundID      string // It is empty until the provider has paid.
+	downstreamKey string // lets an operator look up the refund at the provider
+	refundID      string // empty until the provider has paid
 }
 
 func (t *memoryRefundTable) row(key string) row {

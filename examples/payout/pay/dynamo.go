@@ -17,7 +17,7 @@ import (
 // openIndex is a sparse index: only open payouts have its key, open_id.
 const openIndex = "open"
 
-// A DynamoTable is a [Table] in the account and region that also have claimonce's records.
+// A DynamoTable is a [Table] backed by DynamoDB. It must be in the same account and region as claimonce's records.
 type DynamoTable struct {
 	Client *dynamodb.Client
 	Name   string
@@ -110,7 +110,7 @@ func (t DynamoTable) conditionalPut(p Payout, insert bool) (*types.Put, error) {
 	return put, nil
 }
 
-// ListOpen implements [Table]. The index may lag, which only leaves a payout to the next poll.
+// ListOpen implements [Table]. The index is eventually consistent, but a later poll picks up any payout that it misses.
 func (t DynamoTable) ListOpen(ctx context.Context) (ids []string, _ error) {
 	scan := &dynamodb.ScanInput{TableName: &t.Name, IndexName: aws.String(openIndex)}
 	for pages := dynamodb.NewScanPaginator(t.Client, scan); pages.HasMorePages(); {

@@ -20,8 +20,8 @@ type webhookEvent struct {
 	Status   Status `json:"status"`
 }
 
-// ServeWebhook handles the bank's webhook. It saves the status from the bank's API, and never the event's.
-// So an event that is repeated, late or about an earlier try does no harm.
+// ServeWebhook handles the bank's webhook. It fetches the status from the bank's API instead of trusting the event, so
+// duplicate events, late events and events about an earlier try are harmless.
 func (s *Service) ServeWebhook(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxWebhookBytes))
 	if err != nil || !s.hasValidSignature(r, body) {
@@ -33,7 +33,7 @@ func (s *Service) ServeWebhook(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "invalid event", http.StatusBadRequest)
 		return
 	}
-	// The bank also reports transfers that are not payouts. An error would make it resend those.
+	// Ignore unknown IDs: the bank also reports transfers that are not payouts, and would resend them after an error.
 	if err := s.handleEvent(r.Context(), event); err != nil && !isUnknownID(err) {
 		s.respondUnavailable(w, r, err)
 		return
@@ -45,7 +45,8 @@ func (s *Service) handleEvent(ctx context.Context, event webhookEvent) error {
 	if err := s.Refresh(ctx, event.PayoutID); err != nil || event.Status != Failed {
 		return err
 	}
-	// Paid payouts are not polled, so the bank must resend a failure that its API does not show yet.
+	// If the bank's API does not show the failure yet, return an error so that the bank resends the event. Paid payouts
+	// are not polled, so the failure could otherwise be missed.
 	p, err := s.load(ctx, event.PayoutID)
 	if err == nil && p.Try == event.Try && p.Status != Failed && p.Status != Closed {
 		return fmt.Errorf("the webhook reports order %q as failed, but it is still %s", p.Key().ID, p.Status)

@@ -5,11 +5,12 @@ import (
 	"fmt"
 )
 
-// Close ends a payout permanently, so that the operator can pay it in another way.
-// It returns [ErrConflict] unless try is the latest, is failed or requested, and can no longer pay.
+// Close permanently closes a payout so that the operator can pay it some other way. It returns [ErrConflict] unless try
+// is the latest try, has the status Failed or Requested, and can no longer result in a payment.
 //
-// Only one call succeeds, so that two operators cannot both pay. But a call that returns an error may have closed the
-// payout, if the database's response was lost. Call it again: the error then names the operator who has closed it.
+// Only one call succeeds, so two operators cannot both pay. However, a call that returns an error may still have closed
+// the payout if the database's response was lost. Call Close again to find out: if the payout is closed, the error
+// names the operator who closed it.
 func (s *Service) Close(ctx context.Context, id string, try int, operator string) error {
 	if !printableID.MatchString(operator) {
 		return ErrInvalid
@@ -29,8 +30,8 @@ func (s *Service) Close(ctx context.Context, id string, try int, operator string
 	return s.save(ctx, p)
 }
 
-// AttachTransfer lets an operator name the transfer of an open payout, if the record has no id or a wrong one.
-// The bank must confirm that the transfer belongs to the current try.
+// AttachTransfer lets an operator link an open payout to its transfer when the record's transfer ID is missing or
+// wrong. It fails unless the bank confirms that the transfer belongs to the current try.
 func (s *Service) AttachTransfer(ctx context.Context, id, transferID string) error {
 	p, err := s.load(ctx, id)
 	if err != nil {

@@ -28,7 +28,7 @@ CREATE TABLE payouts (
 );
 CREATE INDEX payouts_open ON payouts (requested_at) WHERE status IN ('requested', 'pending')`
 
-// A PostgresTable is a [Table] in the database that also has claimonce's records.
+// A PostgresTable is a [Table] backed by PostgreSQL. It must be in the same database as claimonce's records.
 type PostgresTable struct {
 	Pool   *pgxpool.Pool
 	Dedupe *dedupe.Client

@@ -14,21 +14,22 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 )
 
-// maxOrderAge must be shorter than the dedupe window, which is 29 days by default. After that, a try's record may have
-// expired, and a late message may have created a new one that knows nothing of the transfer.
+// maxOrderAge is the age beyond which an order's record is no longer trusted. It must be shorter than the dedupe window
+// (29 days by default). After the window, the record may have expired, and a late message may have created a new one
+// with no trace of the transfer.
 const maxOrderAge = 28 * 24 * time.Hour
 
-// printableID matches your ids of payouts, owners, accounts and operators.
+// printableID matches valid payout, owner, account and operator IDs.
 var printableID = regexp.MustCompile(`^[!-~]{1,128}$`)
 
-// A Service requests payouts and follows them to their outcome. Any number of processes may run one.
+// A Service requests payouts and tracks them until their outcome is known. It is safe to run in multiple processes.
 type Service struct {
 	Table         Table
 	Bank          Bank
-	Dedupe        *dedupe.Client // on the worker's store, with a Sender
+	Dedupe        *dedupe.Client // must use the same store as the worker and have a Sender
 	QueueURL      string
 	WebhookSecret []byte
-	MaxLatency    time.Duration // the longest that an order can need to show in the bank's search
+	MaxLatency    time.Duration // the longest an order can take to appear in the bank's search results
 	Logger        *slog.Logger  // the only optional field
 }
 
@@ -50,8 +51,8 @@ func (s *Service) Request(ctx context.Context, owner, id, account string, cents 
 	return nil
 }
 
-// PayAgain enqueues the try after failedTry. It returns [ErrConflict] unless that try is the latest, has failed,
-// and has a record that no operator has overruled. Another owner's payout is [ErrNotFound].
+// PayAgain enqueues a new try for a failed payout. It returns [ErrConflict] unless failedTry is the latest try, it has
+// failed, and no operator has overridden its record. It returns [ErrNotFound] if the payout belongs to someone else.
 func (s *Service) PayAgain(ctx context.Context, owner, id string, failedTry int, account string) error {
 	p, err := s.load(ctx, id)
 	if err != nil {
@@ -76,7 +77,7 @@ func (s *Service) PayAgain(ctx context.Context, owner, id string, failedTry int,
 	return s.enqueue(ctx, owner, Order{PayoutID: id, Try: p.Try + 1, Account: account, Cents: p.Cents}, p.Version)
 }
 
-// enqueue commits a try's row and message together, if the row still has the given version.
+// enqueue commits a try's row and message in one transaction, provided that the row still has the given version.
 func (s *Service) enqueue(ctx context.Context, owner string, o Order, version int) error {
 	if !isValidID(o.PayoutID) || !printableID.MatchString(owner) || !printableID.MatchString(o.Account) ||
 		o.Cents <= 0 {
@@ -104,7 +105,7 @@ func isValidID(id string) bool {
 }
 
 func (s *Service) load(ctx context.Context, id string) (Payout, error) {
-	if !isValidID(id) { // The database's own error would look like an outage.
+	if !isValidID(id) { // Validate first, because a database error caused by a bad ID would look like an outage.
 		return Payout{}, ErrInvalid
 	}
 	p, err := s.Table.Get(ctx, id)
@@ -115,7 +116,7 @@ func (s *Service) load(ctx context.Context, id string) (Payout, error) {
 }
 
 func (s *Service) save(ctx context.Context, p Payout) error {
-	if p.Status == Failed || p.Status == Closed { // Both allow another payment.
+	if p.Status == Failed || p.Status == Closed { // Either status allows the payout to be paid again.
 		if err := s.requireUnpaid(ctx, p); err != nil {
 			return err
 		}
@@ -126,10 +127,10 @@ func (s *Service) save(ctx context.Context, p Payout) error {
 	return nil
 }
 
-// requireUnpaid returns [ErrConflict] if an order may be on its way to the bank, or the bank has a transfer that has
-// not failed. A worker that starts later changes the row's version, so the caller's write fails.
+// requireUnpaid returns [ErrConflict] if an order may be on its way to the bank, or if the bank has a transfer that has
+// not failed. A worker that starts after this check increments the row's version, which makes the caller's write fail.
 func (s *Service) requireUnpaid(ctx context.Context, p Payout) error {
-	if s.MaxLatency <= 0 { // It would turn off the wait below.
+	if s.MaxLatency <= 0 { // Without MaxLatency, the waiting period below would be skipped.
 		return errors.New("set Service.MaxLatency to the worker's value")
 	}
 	order, err := dedupe.StatusOf[string](ctx, s.Dedupe, p.Key())
@@ -139,7 +140,7 @@ func (s *Service) requireUnpaid(ctx context.Context, p Payout) error {
 	if order.State != dedupe.StateNotSeen && order.EndedAt.IsZero() {
 		return fmt.Errorf("%w: its order is still %s", ErrConflict, order.State)
 	}
-	// Twice the latency leaves a margin, because EndedAt comes from another machine's clock.
+	// Wait for twice the latency as a safety margin, because EndedAt comes from another machine's clock.
 	if wait := time.Until(order.EndedAt.Add(2 * s.MaxLatency)); wait > 0 {
 		return fmt.Errorf("%w: the bank may not show its order yet, so retry in %s", ErrConflict, wait)
 	}

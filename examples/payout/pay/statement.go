@@ -10,7 +10,7 @@ import (
 )
 
 // CompareStatement checks the bank's statement against the worker's records and the payouts table.
-// Its error names every difference.
+// The returned error lists every discrepancy.
 func (s *Service) CompareStatement(ctx context.Context, from, to time.Time) error {
 	transfers, err := s.Bank.Statement(ctx, from, to)
 	if err != nil {
@@ -21,7 +21,7 @@ func (s *Service) CompareStatement(ctx context.Context, from, to time.Time) erro
 		Scope: compare.Scope{Operation: Operation}, From: from, To: to, MaxLatency: s.MaxLatency,
 	}
 	for i, t := range transfers {
-		// A record says only that a transfer was ordered, so a failed transfer is an ordinary line here.
+		// Include failed transfers too, because a record shows only that a transfer was ordered, not that it was paid.
 		line := compare.StatementLine{Number: i + 1, Reference: t.Reference, ID: t.ID}
 		statement.Lines = append(statement.Lines, line)
 		problems = append(problems, s.compareWithTable(ctx, t))
@@ -37,13 +37,14 @@ func (s *Service) CompareStatement(ctx context.Context, from, to time.Time) erro
 	return errors.Join(append(problems, err)...)
 }
 
-// compareWithTable finds what the records cannot show: a wrong amount, account or outcome.
+// compareWithTable checks t against the payouts table for errors that the records cannot reveal: a wrong amount,
+// account or outcome.
 func (s *Service) compareWithTable(ctx context.Context, t AcceptedTransfer) error {
 	p, err := s.load(ctx, t.PayoutID)
 	if err != nil {
 		return fmt.Errorf("transfer %s: %w", t.ID, err)
 	}
-	// The row has only the latest try's account.
+	// The row stores only the latest try's account, so for earlier tries compare just the amount.
 	if t.Cents != p.Cents || (t.Try >= p.Try && t.Order != p.Order) {
 		return fmt.Errorf("order %q has another amount, account or try at the bank than in the table", t.Key().ID)
 	}
@@ -52,9 +53,9 @@ func (s *Service) compareWithTable(ctx context.Context, t AcceptedTransfer) erro
 		recorded = Failed
 	}
 	if recorded != Paid && recorded != Failed {
-		return nil // The poll follows it.
+		return nil // The payout is still open, so Poll is tracking it.
 	}
-	if t.Status == Pending { // It may have ended since the statement was made.
+	if t.Status == Pending { // The transfer may have finished since the statement was generated.
 		current, err := s.Bank.Get(ctx, t.ID)
 		if err != nil {
 			return fmt.Errorf("read transfer %s: %w", t.ID, err)

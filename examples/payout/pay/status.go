@@ -11,17 +11,17 @@ import (
 
 const (
 	pollInterval   = 5 * time.Minute
-	refreshTimeout = 10 * time.Second // so that one hanging request cannot stop the poll
+	refreshTimeout = 10 * time.Second // keeps one hung request from blocking the poll
 	listTimeout    = time.Minute
-	maxProblems    = 20 // in one error, because an outage affects every open payout
+	maxProblems    = 20 // limits the size of Poll's error, because an outage affects every open payout
 
-	// A payout is overdue if it still has the status this long after its request.
+	// A payout is overdue if it is still Requested or Pending, respectively, this long after it was requested.
 	maxRequestedAge = time.Hour
 	maxPendingAge   = 5 * 24 * time.Hour
 )
 
-// Refresh brings a payout's status up to date. It moves no money, so it is safe to call at any time.
-// It returns [ErrConflict] if the row has changed meanwhile, or if a try that seems to have failed may still pay.
+// Refresh brings a payout's status up to date. It never moves money, so it is safe to call at any time. It returns
+// [ErrConflict] if the row was changed concurrently, or if a try that appears to have failed could still be paid.
 func (s *Service) Refresh(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
@@ -35,7 +35,7 @@ func (s *Service) Refresh(ctx context.Context, id string) error {
 			return err
 		}
 	}
-	if p.Status == Pending || p.Status == Paid { // A bank can return a transfer that it has paid.
+	if p.Status == Pending || p.Status == Paid { // Even a paid transfer can be returned later.
 		if err := s.readTransferOutcome(ctx, &p); err != nil {
 			return err
 		}
@@ -77,7 +77,8 @@ func (s *Service) readTransferOutcome(ctx context.Context, p *Payout) error {
 	return nil
 }
 
-// Poll refreshes every open payout. Its error names the first payouts that are overdue or could not be refreshed.
+// Poll refreshes every open payout. The returned error lists up to maxProblems payouts that are overdue or could not be
+// refreshed.
 func (s *Service) Poll(ctx context.Context) error {
 	listCtx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()

@@ -22,7 +22,7 @@ var (
 	errOrderTooOld = errors.New("the order may have outlived its record: look for its transfer at the bank")
 )
 
-// Run runs the worker, the outbox relay and the poll until ctx ends or the worker fails.
+// Run runs the worker, the outbox relay and the status poller until ctx is done or the worker fails.
 func (s *Service) Run(ctx context.Context, source queue.Source, records store.Store) error {
 	relay, err := outbox.NewRelay(s.Dedupe, RequestOperation)
 	if err != nil {
@@ -61,10 +61,10 @@ func (s *Service) orderTransfer(ctx context.Context, downstreamKey string, o Ord
 	return s.Bank.Transfer(ctx, downstreamKey, o)
 }
 
-// checkOrderPayable rejects a try that the table shows as ended. Otherwise an operator who retries a declined order
-// would pay a customer who has already used PayAgain.
+// checkOrderPayable rejects a try that, according to the payouts table, is already over. Otherwise an operator who
+// retries a declined order would pay a customer who has already used PayAgain.
 func (s *Service) checkOrderPayable(ctx context.Context, o Order) error {
-	if consumer.KeyFromContext(ctx) != o.Key() { // A copy under another key has its own record, and would pay too.
+	if consumer.KeyFromContext(ctx) != o.Key() { // A duplicate with a different key would be paid separately.
 		return dedupe.Permanent(errWrongKey)
 	}
 	p, err := s.Table.Get(ctx, o.PayoutID)
@@ -72,12 +72,12 @@ func (s *Service) checkOrderPayable(ctx context.Context, o Order) error {
 		return dedupe.NotCommitted(fmt.Errorf("read the payout: %w", err))
 	}
 	if p.Status == Requested && time.Since(p.RequestedAt) > maxOrderAge {
-		return dedupe.NotCommitted(errOrderTooOld) // Permanent would mark the payout as failed, but it may have paid.
+		return dedupe.NotCommitted(errOrderTooOld) // Permanent would mark a possibly paid payout as failed.
 	}
 	if p.Order != o || p.Status != Requested {
 		return dedupe.Permanent(errStaleOrder)
 	}
-	// The new version stops a concurrent Refresh that has read an earlier decline, and is about to save Failed.
+	// Increment the row's version so that a concurrent Refresh that has read an earlier decline cannot save Failed.
 	if err := s.save(ctx, p); err != nil {
 		return dedupe.NotCommitted(err)
 	}

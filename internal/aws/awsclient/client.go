@@ -11,8 +11,8 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 )
 
-// NewBufferingHTTPClient returns a [BufferingHTTPClient] around the user's. If base is nil or the SDK's default, the
-// result also keeps enough idle connections for concurrent calls.
+// NewBufferingHTTPClient wraps base in a [BufferingHTTPClient]. If base is nil or the SDK's default client, it also
+// raises the idle connection limits to suit concurrent calls.
 func NewBufferingHTTPClient(base aws.HTTPClient) aws.HTTPClient {
 	switch c := base.(type) {
 	case nil:
@@ -25,7 +25,8 @@ func NewBufferingHTTPClient(base aws.HTTPClient) aws.HTTPClient {
 	return BufferingHTTPClient{base}
 }
 
-// BufferingHTTPClient sends a small request in one piece, and returns only complete responses.
+// BufferingHTTPClient buffers small request bodies so that they are sent together with the headers, and reads each
+// response in full before returning it.
 type BufferingHTTPClient struct{ base aws.HTTPClient }
 
 // Do implements [aws.HTTPClient].
@@ -41,7 +42,8 @@ func (c BufferingHTTPClient) Do(r *http.Request) (*http.Response, error) {
 	return bufferResponse(resp)
 }
 
-// maxBufferedRequestBytes covers nearly all calls. Copying this much is cheaper than letting net/http send it in parts.
+// maxBufferedRequestBytes is the size of the largest request body that is buffered, and covers nearly all calls. Up to
+// this size, copying the body is cheaper than letting net/http send it separately from the headers.
 const maxBufferedRequestBytes = 64 << 10
 
 // bufferRequest copies a small body into a reader that net/http knows cannot block. For any other reader, net/http
@@ -59,9 +61,8 @@ func bufferRequest(r *http.Request) (*http.Request, error) {
 	return &buffered, nil
 }
 
-// bufferResponse reads the entire response.
-// A connection that breaks midway then fails the call, and the SDK retries it.
-// Otherwise the SDK would treat half a response as a decoding error, which it never retries.
+// bufferResponse reads the entire response body, so that a connection that breaks midway causes a transport error,
+// which the SDK retries. Otherwise the SDK would treat the truncated body as a decoding error, which it never retries.
 func bufferResponse(resp *http.Response) (*http.Response, error) {
 	if resp.Body == nil || resp.Body == http.NoBody {
 		return resp, nil

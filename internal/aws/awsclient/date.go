@@ -16,7 +16,8 @@ type parsedDate struct {
 	at   time.Time
 }
 
-// Parse ignores a cached response, whose Date is old (RFC 9111, section 5.1).
+// Parse returns the time in the Date header. ok is false if the header is missing or invalid, or if the response came
+// from a cache, in which case its Date is stale (RFC 9111, section 5.1).
 func (d *DateHeaderParser) Parse(h http.Header) (at time.Time, ok bool) {
 	last := d.last.Load()
 	if text := h.Get("Date"); last == nil || last.text != text {

@@ -1,3 +1,4 @@
-// Package awsclient holds what all our AWS clients share. It reads the SDK's environment, gives the SDK a safe HTTP
-// client, and classifies its errors. It imports no service, so a user of DynamoDB does not compile SQS.
+// Package awsclient contains the code shared by all our AWS clients. It loads the SDK's configuration, provides a
+// buffering HTTP client, and classifies SDK errors. It does not import any service package, so a program that uses only
+// DynamoDB does not have to compile the SQS client.
 package awsclient

@@ -5,16 +5,16 @@ import (
 	"sync/atomic"
 )
 
-// LazyConnector makes a client when it is first needed. Unlike [sync.Once], it tries again after a failure, because
-// credentials may arrive later. It is safe for concurrent use.
+// LazyConnector creates a client on first use. Unlike [sync.Once], it tries again after a failure, because credentials
+// may become available later. It is safe for concurrent use.
 type LazyConnector struct {
 	connect func(context.Context) error
-	lock    chan struct{} // a lock that a caller can stop waiting for
+	lock    chan struct{} // a channel rather than a mutex, so that waiting can be canceled
 	done    atomic.Bool
 }
 
 // NewLazyConnector returns a LazyConnector that calls connect until it succeeds.
-// A nil connect means that the client exists already.
+// A nil connect means that the client already exists.
 func NewLazyConnector(connect func(context.Context) error) *LazyConnector {
 	o := &LazyConnector{connect: connect, lock: make(chan struct{}, 1)}
 	o.done.Store(connect == nil)
@@ -24,8 +24,8 @@ func NewLazyConnector(connect func(context.Context) error) *LazyConnector {
 // IsConnected reports whether the client exists. If so, the caller may read what connect has written.
 func (c *LazyConnector) IsConnected() bool { return c.done.Load() }
 
-// EnsureConnected returns nil as soon as the client exists.
-// Callers take turns, so a burst fetches credentials only once.
+// EnsureConnected creates the client if it does not exist yet. Concurrent calls are serialized, so a burst of calls
+// fetches credentials only once.
 func (c *LazyConnector) EnsureConnected(ctx context.Context) error {
 	if c.IsConnected() {
 		return nil

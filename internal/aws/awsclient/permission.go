@@ -7,7 +7,8 @@ import (
 	"github.com/aws/smithy-go"
 )
 
-// MissingPermission returns the permission whose lack made a call fail, as in "sqs:SendMessage", or else "".
+// MissingPermission returns the IAM action that was denied, such as "sqs:SendMessage", or "" if err is not an
+// access-denied error.
 func MissingPermission(err error) string {
 	response, responded := errors.AsType[smithy.APIError](err)
 	call, made := errors.AsType[*smithy.OperationError](err)

@@ -11,7 +11,7 @@ import (
 	"github.com/aws/smithy-go"
 )
 
-// IsOverloaded reports whether a service has responded that it is throttling or failing.
+// IsOverloaded reports whether err is a throttling response or a server-side failure.
 func IsOverloaded(err error) bool {
 	if response, ok := errors.AsType[smithy.APIError](err); ok {
 		if _, throttled := retry.DefaultThrottleErrorCodes[response.ErrorCode()]; throttled {
@@ -26,11 +26,11 @@ func IsOverloaded(err error) bool {
 		(res.HTTPStatusCode() == http.StatusTooManyRequests || res.HTTPStatusCode() >= http.StatusInternalServerError)
 }
 
-// IsTransientConfigError reports whether an error of [LoadConfig] or of a credential provider may end
-// without an operator.
+// IsTransientConfigError reports whether an error from [LoadConfig] or a credential provider may clear up without
+// operator intervention.
 //
-// An instance metadata service that cannot be reached doesn't count. The SDK asks it last, so that is how a machine
-// without any credentials looks.
+// An unreachable instance metadata service does not count as transient. The SDK tries that service last, so this is the
+// error that a machine without any credentials gets.
 func IsTransientConfigError(err error) bool {
 	if IsOverloaded(err) {
 		return true
@@ -43,7 +43,8 @@ func IsTransientConfigError(err error) bool {
 	return network || errors.As(err, &unsent) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// isIMDSError looks below the first call, because that may be the one that needed the credentials.
+// isIMDSError reports whether err came from the instance metadata service. It also checks nested operation errors,
+// because the outermost one may belong to the call that needed the credentials.
 func isIMDSError(err error) bool {
 	call, ok := errors.AsType[*smithy.OperationError](err)
 	return ok && (call.ServiceID == imds.ServiceID || isIMDSError(call.Err))

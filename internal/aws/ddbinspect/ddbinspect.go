@@ -1,5 +1,5 @@
-// Package ddbinspect inspects a DynamoDB table that others may have created. It checks the keys, waits until the table
-// is usable, and explains rejected calls.
+// Package ddbinspect inspects a DynamoDB table that may have been created outside claimonce. It checks the key schema,
+// waits for the table to become usable, and classifies API errors.
 package ddbinspect
 
 import (
@@ -17,13 +17,13 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
-// The keys of an audit table. The store knows them too, so that it can reject that table if the two are mixed up.
+// The key attributes of an audit table. The store uses them to reject an audit table that it was given by mistake.
 const (
 	AuditPartitionKey = "operation"
 	AuditSortKey      = "entry_at"
 )
 
-// StatusProblems says so if a table's status allows no reads and writes.
+// StatusProblems reports a problem if the table's status does not allow reads and writes.
 func StatusProblems(t *types.TableDescription) []string {
 	if s := t.TableStatus; s != "" && s != types.TableStatusActive && s != types.TableStatusUpdating {
 		return []string{fmt.Sprintf("its status is %s: wait until it is ACTIVE", s)}
@@ -64,8 +64,8 @@ func FormatKeySchema(schema []types.KeySchemaElement, defs []types.AttributeDefi
 	return strings.Join(parts, " and ")
 }
 
-// WaitUntilActive waits until a table is usable and ready agrees, or until ctx ends. A new table may briefly not be
-// found, because DescribeTable is eventually consistent (see its API reference).
+// WaitUntilActive polls a table until ready returns true or ctx is done. It retries if the table is not found, because
+// DescribeTable is eventually consistent and may briefly miss a new table (see its API reference).
 func WaitUntilActive(
 	ctx context.Context, describe func(context.Context) (*types.TableDescription, error),
 	ready func(*types.TableDescription) bool,
@@ -85,19 +85,21 @@ func WaitUntilActive(
 	}
 }
 
-// IsAccessDenied reports whether the credentials are good, but lack the permission.
+// IsAccessDenied reports whether err means that the credentials are valid but lack a required permission.
 func IsAccessDenied(err error) bool { return errorCode(err) == "AccessDeniedException" }
 
-// IsInvalidRequest reports whether DynamoDB rejects the form of a request, such as a key that does not fit the table.
+// IsInvalidRequest reports whether DynamoDB rejected a request as invalid, for example because its key does not match
+// the table's schema.
 func IsInvalidRequest(err error) bool { return errorCode(err) == "ValidationException" }
 
-// IsThrottled reports whether DynamoDB limits the rate of a call that describes or changes a table.
+// IsThrottled reports whether DynamoDB throttled a call that describes or changes a table.
 func IsThrottled(err error) bool {
 	code := errorCode(err)
 	return code == "ThrottlingException" || code == "LimitExceededException"
 }
 
-// IsUnsupported reports whether the server lacks the operation. Some local servers lack the TTL calls.
+// IsUnsupported reports whether err means that the server does not implement the operation. For example, some emulators
+// do not implement the TTL calls.
 func IsUnsupported(err error) bool {
 	code := errorCode(err)
 	return code == "UnknownOperationException" || code == "UnknownOperation"

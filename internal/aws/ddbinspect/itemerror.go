@@ -6,7 +6,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// CorruptItemError reports an item that is not in a record's format. The store never treats such an item as absent and
+// CorruptItemError reports an item that is not a valid record. The store never treats such an item as absent and
 // never returns part of it. The error names the attribute but not its value, which may be private.
 type CorruptItemError struct {
 	Attribute string

@@ -9,7 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// QueueAttributes are a queue's attributes by name.
+// QueueAttributes maps the names of a queue's attributes to their values.
 type QueueAttributes map[string]string
 
 // GetAttributes reads all attributes with one call.
@@ -29,7 +29,7 @@ func (a QueueAttributes) Int(name types.QueueAttributeName) int {
 	return n
 }
 
-// Duration returns an attribute that counts seconds, or 0 if it is missing.
+// Duration returns the value of an attribute that is measured in seconds, or 0 if it is missing.
 func (a QueueAttributes) Duration(name types.QueueAttributeName) time.Duration {
 	return time.Duration(a.Int(name)) * time.Second
 }

@@ -1,4 +1,4 @@
-// Package sqsconfig holds what our SQS clients share: their options, and the reading of a queue's attributes.
+// Package sqsconfig provides the options shared by our SQS clients, and helpers for reading queue attributes.
 package sqsconfig
 
 import (
@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
 )
 
-// ApplyOptions gives a client an [awsclient.BufferingHTTPClient], and lets it work in FIPS mode.
+// ApplyOptions configures a client to use an [awsclient.BufferingHTTPClient] and to work in FIPS mode.
 func ApplyOptions(o *sqs.Options) {
 	o.HTTPClient = awsclient.NewBufferingHTTPClient(o.HTTPClient)
 	// The SDK checks the MD5 of each message that it sends or receives. With GODEBUG=fips140=only, MD5 panics.

@@ -14,17 +14,16 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// A source dead-letters a message by sending a copy, with attributes that say why. This file writes those attributes,
-// and reads them back when the copy is delivered, as after a redrive.
+// A source dead-letters a message by sending a copy with attributes that record the reason. This file writes those
+// attributes and parses them when the copy is delivered, for example after a redrive.
 
 // An Attribute is one of the attributes that a source adds to the copy of a message.
 type Attribute struct{ Name, Value string }
 
-// maxDetailBytes is the maximum size of a dead letter's detail.
-// An error's text can be as long as the payload that it quotes.
+// maxDetailBytes limits the size of a dead letter's detail, because an error message may quote the entire payload.
 const maxDetailBytes = 500
 
-// AttributesFor returns the attributes that say why a message was copied, always in the same order.
+// AttributesFor returns the attributes that record why a message was copied, always in the same order.
 // It leaves out empty ones, because SQS rejects them.
 func AttributesFor(settlement queue.Settlement) []Attribute {
 	attempts := ""
@@ -41,7 +40,7 @@ func AttributesFor(settlement queue.Settlement) []Attribute {
 	return slices.DeleteFunc(all, func(a Attribute) bool { return a.Value == "" })
 }
 
-// Truncate returns at most size bytes of text. It cuts between two characters.
+// Truncate shortens text to at most size bytes without splitting a UTF-8 character.
 func Truncate(text string, size int) string {
 	if len(text) <= size {
 		return text
@@ -52,17 +51,19 @@ func Truncate(text string, size int) string {
 	return text[:size]
 }
 
-// EarlierCopyAttributes are the attributes of an earlier copy that matter when the message is delivered again.
+// EarlierCopyAttributes holds the attributes that were added when a message was previously copied, for example to a
+// dead-letter queue, and that are needed when it is delivered again.
 type EarlierCopyAttributes struct {
 	Reason   string
-	Identity string    // names the operation, tenant and key: see [deadletter.AttributeIdentity]
+	Identity string    // identifies the operation, tenant and key; see [deadletter.AttributeIdentity]
 	SentAt   time.Time // when the message was first sent; zero if unknown
 }
 
-// ParseAttribute takes in one attribute, and ignores it if it is none of these. Of several times, the earliest counts.
+// ParseAttribute stores an attribute in the corresponding field and ignores unrecognized attributes. If it is given
+// several send times, it keeps the earliest.
 //
-// An error means that the message's age is unknown. It must not run then, because its record may have expired.
-// The caller keeps the attribute on every copy, so that the copy is rejected too.
+// An error means that the message's age is unknown. Such a message must not be processed, because its record may have
+// expired. The caller preserves the invalid attribute on every copy, so that the copies are rejected too.
 func (a *EarlierCopyAttributes) ParseAttribute(name, value string) error {
 	switch {
 	case EqualAttributeName(name, deadletter.AttributeReason):
@@ -74,19 +75,21 @@ func (a *EarlierCopyAttributes) ParseAttribute(name, value string) error {
 		if err != nil {
 			return err
 		}
-		// Any producer can set this attribute. A later time could get an old message past the age check.
+		// Keep the earliest time, because any producer can set this attribute and a later time could let an old message
+		// pass the age check.
 		a.SentAt = optionaltime.Earliest(a.SentAt, sent)
 	}
 	return nil
 }
 
-// EqualAttributeName compares a name with one of ours. It ignores ASCII case, because gateways change it.
+// EqualAttributeName reports whether name matches the given claimonce attribute name. It ignores ASCII case, because
+// gateways may change the case of names.
 func EqualAttributeName(name, ours string) bool {
-	// Other characters that fold to ASCII, such as the Kelvin sign, take more bytes. So the lengths rule them out.
+	// The length check rules out multibyte characters that fold to ASCII, such as the Kelvin sign.
 	return len(name) == len(ours) && strings.EqualFold(name, ours)
 }
 
-// IsReservedAttribute reports whether a name begins with [deadletter.AttributePrefix], in any ASCII case.
+// IsReservedAttribute reports whether a name begins with [deadletter.AttributePrefix], ignoring ASCII case.
 func IsReservedAttribute(name string) bool {
 	const prefix = deadletter.AttributePrefix
 	return len(name) >= len(prefix) && EqualAttributeName(name[:len(prefix)], prefix)
@@ -94,10 +97,11 @@ func IsReservedAttribute(name string) bool {
 
 const timeLayout = "2006-01-02T15:04:05.000Z07:00"
 
-// FormatTime writes a time as all our attributes hold it: in UTC, with milliseconds.
+// FormatTime formats t for use in a message attribute: RFC 3339 in UTC, with milliseconds.
 func FormatTime(t time.Time) string { return t.UTC().Format(timeLayout) }
 
-// ParseTime reads the time in the attribute name. It rejects the zero time, which would mean that the time is unknown.
+// ParseTime parses the value of the named attribute as a timestamp. It rejects the zero time, which is reserved to mean
+// "unknown".
 func ParseTime(name, value string) (time.Time, error) {
 	t, err := time.Parse(time.RFC3339, value)
 	if err != nil || t.IsZero() {
@@ -106,6 +110,6 @@ func ParseTime(name, value string) (time.Time, error) {
 	return t, nil
 }
 
-// ErrRedriveRejected means that the broker has rejected the copy of one dead letter, as for its size.
-// Other dead letters can still be sent.
+// ErrRedriveRejected means that the broker rejected one redriven message, for example because it is too large. Other
+// dead letters can still be redriven.
 var ErrRedriveRejected = errors.New("the broker rejects this message")

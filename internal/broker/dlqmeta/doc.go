@@ -1,10 +1,11 @@
-// Package dlqmeta holds what workers, sources and tools must agree on about a dead letter.
+// Package dlqmeta defines the dead-letter metadata shared by workers, sources and tools.
 //
-//   - A [RecordIdentity] names the dead letter's record, and an [OperationHistory] says what happened to its operation.
-//   - [RedriveAdvice] says what to do about each reason.
-//   - [AttributesFor] writes the attributes that every broker's dead letters have, and [EarlierCopyAttributes]
+//   - A [RecordIdentity] identifies the dead letter's record.
+//   - An [OperationHistory] describes what happened to its operation.
+//   - [RedriveAdvice] explains what to do about each reason.
+//   - [AttributesFor] writes the attributes that are common to all brokers, and [EarlierCopyAttributes]
 //     reads them back.
 //
-// Package deadletter has the names of the reasons and attributes, because users need those too.
-// All of this is stored in queues, so later versions must be able to read it: see tests/compat.
+// The reason codes and attribute names are in the public package deadletter, because users need them too. All of this
+// metadata is stored in queues, so later versions must be able to read it; see tests/compat.
 package dlqmeta

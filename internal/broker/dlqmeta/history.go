@@ -11,32 +11,33 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// An OperationHistory says what happened to a dead letter's operation. An operator needs it to judge a redrive, because
-// some of the handler's steps (its recorded calls to providers) may have taken effect. It contains neither the key nor
-// the payload.
+// An OperationHistory describes what happened to a dead letter's operation. An operator needs it to decide whether a
+// redrive is safe, because some of the handler's steps (its recorded calls to providers) may have taken effect. It
+// contains neither the key nor the payload.
 type OperationHistory struct {
 	// State is the operation's state when the message was moved. It is empty if there is no record, or none was read.
 	State rules.State
-	// StoredState selects the advice. It is not stored with the dead letter.
+	// StoredState is the record's state in the store, which determines the advice. It is not included in the dead
+	// letter.
 	StoredState store.State
 	// FirstAttemptAt is when this series of attempts began. It is zero if unknown.
 	FirstAttemptAt time.Time
 	// UnknownStep names the step that may have taken effect.
 	UnknownStep string
-	// CompletedSteps lists the steps that have taken effect, in order and separated by commas.
-	// It is for operators: a name with a comma or a quotation mark is quoted, and a long list ends early, with the
-	// number of all completed steps.
+	// CompletedSteps is a comma-separated list of the steps that have taken effect, in order, for display to operators.
+	// Names that contain a comma or quotation mark are quoted. A long list is truncated and ends with the total count.
 	CompletedSteps string
-	// MayHaveEffect says that the operation is running, or its outcome is unknown. It is not stored with the dead
+	// MayHaveEffect is true if the operation is running or its outcome is unknown. It is not included in the dead
 	// letter.
 	MayHaveEffect bool
-	// RedriveAdvice says what to do next. It is [RedriveAdvice] for the reason, unless a step has completed.
+	// RedriveAdvice tells the operator what to do next. Unless a step has completed, it is the result of
+	// [RedriveAdvice] for the dead letter's reason.
 	RedriveAdvice string
-	// Skipped means that the failure comes from the record. The handler did not run for this delivery.
+	// Skipped is true if the handler did not run for this delivery because the record already held a failure.
 	Skipped bool
 }
 
-// HistoryOf returns the history in a record. The caller sets RedriveAdvice and Skipped.
+// HistoryOf extracts the history from rec. The caller sets RedriveAdvice and Skipped.
 func HistoryOf(rec store.Record) OperationHistory {
 	h := OperationHistory{StoredState: rec.State, FirstAttemptAt: rec.Retry.FirstAttemptAt}
 	if rec.State != store.StateAbsent {
@@ -46,14 +47,14 @@ func HistoryOf(rec store.Record) OperationHistory {
 	if step, ok := rec.InterruptedStep(); ok {
 		h.UnknownStep = step.Name
 	}
-	if rec.State != store.StateCompleted { // A completed record keeps its steps too, but needs no warning about them.
+	if rec.State != store.StateCompleted { // Warn about completed steps only if the operation did not complete.
 		h.CompletedSteps = formatCompletedSteps(rec.Steps)
 	}
 	return h
 }
 
-// maxStepListBytes is the maximum size of the names in [OperationHistory].CompletedSteps. A dead letter's detail is cut
-// to [maxDetailBytes]. Those must also hold the record's reason, and the warning that follows the list.
+// maxStepListBytes limits the combined size of the names in [OperationHistory].CompletedSteps. A dead letter's detail
+// is truncated to [maxDetailBytes] and must also fit the record's reason and the warning that follows the list.
 const maxStepListBytes = 100
 
 func formatCompletedSteps(steps []store.Step) string {
@@ -92,7 +93,7 @@ func (h OperationHistory) String() string {
 		out.First = FormatTime(h.FirstAttemptAt)
 	}
 	text, err := json.Marshal(out)
-	if err != nil { // These types always encode.
+	if err != nil { // Marshaling strings and bools cannot fail.
 		return ""
 	}
 	return string(text)

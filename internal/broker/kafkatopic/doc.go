@@ -1,2 +1,2 @@
-// Package kafkatopic holds what a Kafka worker's startup check shares with the operator's tools.
+// Package kafkatopic contains the topic inspection code shared by the Kafka worker's startup check and operator tools.
 package kafkatopic

@@ -2,11 +2,12 @@ package kafkatopic
 
 import "errors"
 
-// SeeACLs ends an error about one permission, so that a team asks for all of them at once.
+// SeeACLs is appended to errors about a missing permission. It links to the full list of ACLs, so that users can
+// request them all at once.
 const SeeACLs = "see docs/kafka.md#acls"
 
-// A CheckError keeps the failures of a startup check apart, because the ACLs matter only if the caller is a worker.
-// At least one field is set.
+// A CheckError reports the failures of a startup check by category, because ACL failures matter only if the caller is a
+// worker. At least one field is set.
 type CheckError struct {
 	Topics    error // A topic is missing, hidden or misconfigured.
 	TopicACLs error

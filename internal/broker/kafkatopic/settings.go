@@ -13,15 +13,15 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Settings say how long a topic keeps its records.
+// Settings describes a topic's retention and compaction.
 type Settings struct {
-	Reported      bool // The broker has reported the settings, which needs DESCRIBE_CONFIGS.
+	Reported      bool // whether the broker returned the settings, which requires DESCRIBE_CONFIGS
 	Compacted     bool
-	OnlyCompacted bool // Retention does not apply.
+	OnlyCompacted bool // compaction is the only cleanup policy, so Retention does not apply
 	Retention     time.Duration
 }
 
-// minDeadLetterRetention lets a dead letter of Friday wait for an operator on Monday.
+// minDeadLetterRetention is long enough for a dead letter to survive a weekend before an operator sees it.
 const minDeadLetterRetention = 3 * 24 * time.Hour
 
 // IsShortForDeadLetters reports whether a dead letter could expire before anybody has looked at it.
@@ -29,7 +29,8 @@ func (s Settings) IsShortForDeadLetters() bool {
 	return s.Retention > 0 && s.Retention < minDeadLetterRetention && !s.OnlyCompacted
 }
 
-// ReadSettings returns the settings by topic. It does not use kadm, which reports no topic if one of them is denied.
+// ReadSettings returns the settings of each topic. It avoids kadm, which returns no results at all if access to any one
+// topic is denied.
 func ReadSettings(ctx context.Context, client kmsg.Requestor, topics ...string) (map[string]Settings, error) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for _, topic := range topics {
@@ -47,7 +48,7 @@ func ReadSettings(ctx context.Context, client kmsg.Requestor, topics ...string) 
 		switch err := kerr.ErrorForCode(r.ErrorCode); {
 		case err == nil:
 			all[r.ResourceName] = parseSettings(r.Configs)
-		case kerr.IsRetriable(err): // The broker is not ready, or does not know a new topic yet.
+		case kerr.IsRetriable(err): // The broker is not ready, or does not know about a new topic yet.
 			return nil, fmt.Errorf("the topic %s: %w", r.ResourceName, err)
 		}
 	}

@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// A delayedRange keeps the records from first to last waiting until due, in Unix seconds.
+// A delayedRange delays the records at offsets [first, last] until due, which is in Unix seconds.
 type delayedRange struct{ first, last, due int64 }
 
-// RecordDelays say when a partition's records may be retried. Kafka cannot delay a single record, so the consumer keeps
-// these times. It stores them in the metadata of its offset commits, so a backoff survives a rebalance.
+// RecordDelays tracks when a partition's records may be retried. Kafka cannot delay an individual record, so the
+// consumer tracks these times itself and stores them in its commit metadata, where they survive a rebalance.
 type RecordDelays []delayedRange
 
 // Add adds a record's due time, rounded up to a whole second.
@@ -19,7 +19,7 @@ func (ds RecordDelays) Add(offset int64, due time.Time) RecordDelays {
 	return append(ds, delayedRange{offset, offset, due.Add(time.Second - 1).Unix()})
 }
 
-// DropEnded removes the delays that have ended or lie below base, the offset to commit.
+// DropEnded removes the delays that have expired or whose offsets are below base, the offset to commit.
 func (ds RecordDelays) DropEnded(base int64, now time.Time) RecordDelays {
 	return slices.DeleteFunc(ds, func(d delayedRange) bool { return d.last < base || d.due <= now.Unix() })
 }
@@ -34,8 +34,8 @@ func (ds RecordDelays) DueAt(offset int64, earliest time.Time) time.Time {
 	return earliest
 }
 
-// encode writes the delays in at most limit characters. If they don't fit, neighbors share their latest due time:
-// retrying late is harmless, but retrying early would use up a message's attempts too fast.
+// encode encodes the delays in at most limit characters. If they don't fit, it merges neighboring delays and uses the
+// latest of their due times: retrying late is harmless, but retrying early would use up a message's attempts too fast.
 func (ds RecordDelays) encode(topic [16]byte, base int64, limit int) string {
 	ds = slices.SortedFunc(slices.Values(ds), func(a, b delayedRange) int { return cmp.Compare(a.first, b.first) })
 	for share := 1; share < 2*len(ds); share *= 2 {

@@ -8,16 +8,16 @@ import (
 	"sort"
 )
 
-// Kafka records finish out of order, but a commit names only one offset, the base. This file packs the finished ranges
-// above the base into the commit's small metadata, so that the partition's next owner can skip them.
+// Kafka records finish out of order, but a commit holds only one offset, the base. This file packs the finished ranges
+// above the base into the commit's size-limited metadata, so that the partition's next owner can skip them.
 //
-// A list of ranges is stored as positive numbers: the count of ranges plus one, and then each range's distance from the
-// range before it, and its length. The first distance counts from the offset before the base.
+// A list of ranges is stored as a sequence of positive integers: first the number of ranges plus one, and then, for
+// each range, its distance from the previous range and its length. The first distance is measured from base-1.
 //
-// Each number is in Elias gamma code: its n binary digits follow n-1 zeros. So a dense pattern takes about one bit for
-// each offset, like a bitmap, and a range of a million takes five bytes.
+// The integers use Elias gamma coding, which writes an n-bit number as n-1 zeros followed by its n bits. A dense
+// pattern therefore takes about one bit per offset, like a bitmap, while a range of a million offsets takes five bytes.
 
-// encodeDeltas calls f with each number that is stored for the ranges.
+// encodeDeltas calls f with each integer in the encoding of rs, in order.
 func (rs rangeSet) encodeDeltas(base int64, f func(int64)) {
 	f(int64(len(rs)) + 1)
 	end := base - 1
@@ -28,10 +28,10 @@ func (rs rangeSet) encodeDeltas(base int64, f func(int64)) {
 	}
 }
 
-// encodedBits returns how many bits a positive number takes.
-func encodedBits(n int64) int { return 2*bits.Len64(uint64(n)) - 1 } //nolint:gosec // It is positive.
+// encodedBits returns the number of bits needed to encode n, which must be positive.
+func encodedBits(n int64) int { return 2*bits.Len64(uint64(n)) - 1 } //nolint:gosec // n is positive.
 
-// encodedSizeBits returns how many bits the ranges take.
+// encodedSizeBits returns the number of bits needed to encode rs.
 func (rs rangeSet) encodedSizeBits(base int64) (size int) {
 	rs.encodeDeltas(base, func(n int64) { size += encodedBits(n) })
 	return size
@@ -57,7 +57,7 @@ func (rs rangeSet) trimToFit(base int64, maxBits int) rangeSet {
 	return upTo(n - 1)
 }
 
-// A bitStream writes or reads numbers, from the highest bit of each byte down.
+// A bitStream reads or writes Elias gamma codes, most significant bit first.
 type bitStream struct {
 	data []byte
 	pos  int // in bits
@@ -73,7 +73,7 @@ func (s *bitStream) write(n int64) {
 	}
 }
 
-// read returns 0 if the number is cut off or too large.
+// read returns the next number, or 0 if it is truncated or too large.
 func (s *bitStream) read() (n int64) {
 	const mostDigits = 63
 	for digits := 1; digits > 0; s.pos++ {
@@ -90,7 +90,7 @@ func (s *bitStream) read() (n int64) {
 	return n
 }
 
-// readRanges adds one list of ranges to m, and reports whether the list was valid.
+// readRanges decodes one list of ranges into m and reports whether the list was valid.
 func (s *bitStream) readRanges(m *DoneOffsets, forwarded bool) bool {
 	count := s.read() - 1
 	end := m.Base - 1

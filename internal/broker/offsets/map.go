@@ -5,23 +5,24 @@ import (
 	"sort"
 )
 
-// Kafka records finish out of order, but a commit names only the lowest unfinished offset, the base. This file keeps
-// the finished offsets above it as ranges. This "map" goes into the commit's metadata, so that the partition's next
-// owner can skip them.
+// Kafka records finish out of order, but a commit holds only the lowest unfinished offset, the base. This file
+// represents the finished offsets above the base as a set of ranges, called the map. The map is stored in the commit's
+// metadata so that the partition's next owner can skip those offsets.
 //
-// The metadata is small. An acked record may be left out, because the store deduplicates its redelivery. A forwarded
-// record, which was copied to another topic such as the dead-letter topic, must stay, or it would be copied again.
+// Space in the metadata is limited. An acked record may be omitted, because the store deduplicates its redelivery. A
+// forwarded record (one that was copied to another topic, such as the dead-letter topic) must be included, or it would
+// be copied again.
 
-// A doneRange is a range of done offsets. It includes from, but not to.
+// A doneRange is a half-open range [from, to) of finished offsets.
 type doneRange struct {
 	from, to int64
-	// forwarded reaches from the range's first forwarded record to its last, and is the part that a commit must keep.
-	// It includes the acked records in between, so a million dead letters between two unfinished records take a few
-	// bytes. It excludes the acked records at both ends, so that an ack never increases the metadata that is required.
+	// forwarded spans the range's first through last forwarded records, and is the part that a commit must include. It
+	// covers any acked records in between, so that a million dead letters between two unfinished records take only a
+	// few bytes. It excludes acked records at either end, so that an ack never increases the space required.
 	forwarded forwardedSubrange
 }
 
-// A forwardedSubrange is a part of a range. An empty one is always the zero value.
+// A forwardedSubrange is the part of a doneRange that spans its forwarded records, or the zero value if there are none.
 type forwardedSubrange struct{ from, to int64 }
 
 func newDoneRange(from, to int64, forwarded bool) doneRange {
@@ -31,7 +32,7 @@ func newDoneRange(from, to int64, forwarded bool) doneRange {
 	return doneRange{from: from, to: to}
 }
 
-// merge returns one range for two that touch.
+// merge returns the union of two adjacent or overlapping ranges.
 func (r doneRange) merge(other doneRange) doneRange {
 	if !isForwarded(r) {
 		r.forwarded = other.forwarded
@@ -55,7 +56,7 @@ func (r doneRange) slice(from, to int64) doneRange {
 
 func (r doneRange) length() int64 { return r.to - r.from }
 
-// The ranges of a rangeSet are sorted and not empty, and no two of them touch.
+// A rangeSet is a sorted list of non-empty ranges that are neither adjacent nor overlapping.
 type rangeSet []doneRange
 
 // search returns the index of the first range that ends after offset.
@@ -63,7 +64,7 @@ func (rs rangeSet) search(offset int64) int {
 	return sort.Search(len(rs), func(i int) bool { return rs[i].to > offset })
 }
 
-// find returns the range that holds offset.
+// find returns the range that contains offset.
 func (rs rangeSet) find(offset int64) (_ doneRange, ok bool) {
 	if i := rs.search(offset); i < len(rs) && rs[i].from <= offset {
 		return rs[i], true
@@ -71,7 +72,7 @@ func (rs rangeSet) find(offset int64) (_ doneRange, ok bool) {
 	return doneRange{}, false
 }
 
-// add adds r in place, and joins it with the ranges that it touches.
+// add inserts r in place, merging it with any adjacent or overlapping ranges.
 func (rs rangeSet) add(r doneRange) rangeSet {
 	if r.from >= r.to {
 		return rs
@@ -84,7 +85,7 @@ func (rs rangeSet) add(r doneRange) rangeSet {
 	return slices.Replace(rs, first, end, r)
 }
 
-// remove removes the offsets of [from, to) in place.
+// remove removes the offsets in [from, to) in place.
 func (rs rangeSet) remove(from, to int64) rangeSet {
 	first := rs.search(from)
 	end := first
@@ -111,7 +112,7 @@ func (rs rangeSet) filter(keep func(doneRange) bool) (kept rangeSet) {
 
 func isForwarded(r doneRange) bool { return r.forwarded != forwardedSubrange{} }
 
-// forwardedParts appends the parts that a commit must hold to parts.
+// forwardedParts appends the forwarded subranges, which a commit must include, to parts.
 func (rs rangeSet) forwardedParts(parts rangeSet) rangeSet {
 	for _, r := range rs {
 		if isForwarded(r) {
@@ -121,7 +122,7 @@ func (rs rangeSet) forwardedParts(parts rangeSet) rangeSet {
 	return parts
 }
 
-// ackedParts returns the parts that a commit may leave out.
+// ackedParts returns the subranges that contain only acked records and may be omitted from a commit.
 func (rs rangeSet) ackedParts() (parts rangeSet) {
 	for _, r := range rs {
 		if isForwarded(r) {
@@ -150,16 +151,16 @@ func (rs rangeSet) countOffsetsFrom(offset int64) (n int64) {
 // A DoneOffsets records which offsets above a base are done. All offsets below the base are done too.
 type DoneOffsets struct {
 	Base int64
-	// Epoch is the highest leader epoch of the mapped records. After a log truncation, a later leader may have written
-	// other records at the same offsets, and those must not be skipped.
+	// Epoch is the highest leader epoch of the records in the map. After a log truncation, a later leader may have
+	// written other records at the same offsets, and those must not be skipped.
 	Epoch int32
 	done  rangeSet
 }
 
-// MergeDoneOffsets returns the union of two maps of one partition. A nil map is empty.
+// MergeDoneOffsets returns the union of two maps for the same partition. A nil map is treated as empty.
 //
-// If their epochs differ, it returns the later map. A union would hold only up to the earlier epoch, and so would lose
-// the forwarded records of the later one.
+// If their epochs differ, it returns only the map with the later epoch. A union would be valid only up to the earlier
+// epoch, so the later map's forwarded records would be lost.
 func MergeDoneOffsets(a, b *DoneOffsets) *DoneOffsets {
 	switch {
 	case a == nil:
@@ -177,7 +178,8 @@ func MergeDoneOffsets(a, b *DoneOffsets) *DoneOffsets {
 	return &DoneOffsets{Base: base, Epoch: a.Epoch, done: done.remove(0, base)}
 }
 
-// Snapshot returns a map to keep in memory, in case this process gets the partition back.
+// Snapshot returns a copy of the finished offsets, to be kept in memory in case the partition is reassigned to this
+// process.
 func (t *Tracker) Snapshot() *DoneOffsets {
 	if !t.started {
 		return nil

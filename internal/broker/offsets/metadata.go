@@ -9,10 +9,10 @@ import (
 	"strings"
 )
 
-// A Kafka commit names only the lowest unfinished offset, the base. Its metadata tells the partition's next owner the
-// rest: which later records are finished (the map), and when waiting ones may be retried (the delays). Forwarded
-// records, which were copied to another topic, get space first. The store deduplicates the redelivery of an acked
-// record, but a forwarded one would be copied again.
+// A Kafka commit holds only the lowest unfinished offset, the base. Its metadata tells the partition's next owner which
+// later records are finished (the map) and when waiting records may be retried (the delays). Forwarded records, which
+// were copied to another topic, have priority for the limited space: if redelivered, they would be copied again,
+// whereas an acked record is deduplicated by the store.
 //
 // The metadata is a stored format, which tests/compat pins:
 //
@@ -23,11 +23,11 @@ import (
 //	map     leader epoch (4 bytes), forwarded ranges, acked ranges (see encoding.go), checksum (4 bytes)
 //	delays  three varints for each delay, checksum (4 bytes)
 //
-// A reader ignores all metadata that does not begin with its version. That is safe, because the committed offset
-// alone loses nothing: finished records come again as duplicates, and a delayed one is tried early.
-// So a new format takes a new version, and must never begin with "claimonce1.".
+// A reader ignores metadata that does not begin with its own version prefix. This is safe because relying on the
+// committed offset alone loses no records: finished ones are redelivered as duplicates, and delayed ones are retried
+// early. A new format must therefore use a new version and never begin with "claimonce1.".
 const (
-	// versionPrefix also tells our metadata from that of other clients, which put their member's name there.
+	// versionPrefix also distinguishes our metadata from that of other clients, which store their member name there.
 	versionPrefix   = "claimonce1."
 	delaysSeparator = "~"
 )
@@ -35,21 +35,20 @@ const (
 const (
 	epochSize    = 4
 	checksumSize = 4
-	// minDelaysChars is enough characters for one due time that all delayed records share.
+	// minDelaysChars is the space reserved for delays. It is enough for one due time shared by all delayed records.
 	minDelaysChars = 48
-	// charsPerDelay is about how many characters one more due time takes.
+	// charsPerDelay is the approximate number of characters that each additional due time takes.
 	charsPerDelay = 8
 )
 
-// metadataCapacityBits returns how many bits the ranges may take in metadata of limit characters.
+// metadataCapacityBits returns the number of bits available for ranges if the metadata can hold limit characters.
 func metadataCapacityBits(limit int) int {
 	return 8 * (metadataEncoding().DecodedLen(max(limit-len(versionPrefix)-minDelaysChars,
 		0)) - epochSize - checksumSize)
 }
 
-// MetadataUsage returns which share of a commit's metadata the forwarded records take.
-// From 1 on, a commit leaves some out.
-// An ack never raises it.
+// MetadataUsage returns the fraction of the commit metadata's capacity that forwarded records occupy. At 1 or above, a
+// commit omits some of them. An ack never increases the usage.
 func (t *Tracker) MetadataUsage(limit int) float64 {
 	if !t.HasForwardedAbove(t.base) {
 		return 0
@@ -59,7 +58,7 @@ func (t *Tracker) MetadataUsage(limit int) float64 {
 }
 
 // EncodeMetadata returns the metadata for a commit of the tracker's base, in at most limit characters.
-// It returns "" if there is nothing to say. topic is the id, which changes when a topic is recreated.
+// It returns "" if there is nothing to encode. topic is the topic ID, which changes when a topic is recreated.
 func EncodeMetadata(t *Tracker, delays RecordDelays, topic [16]byte, limit int) string {
 	const quarter = 4
 	text := t.encodeDoneOffsets(topic, limit, min(charsPerDelay*len(delays), limit/quarter))
@@ -75,20 +74,20 @@ func EncodeMetadata(t *Tracker, delays RecordDelays, topic [16]byte, limit int) 
 	return text
 }
 
-// DecodeMetadata reads the metadata of a commit at base.
-// A part is nil unless it certainly describes this topic and offset.
+// DecodeMetadata decodes the metadata of a commit at offset base. Each result is nil unless its checksum confirms that
+// it was written for this topic and offset.
 func DecodeMetadata(metadata string, topic [16]byte, base int64) (*DoneOffsets, RecordDelays) {
 	if !strings.HasPrefix(metadata, versionPrefix) {
 		return nil, nil
 	}
 	done, due, _ := strings.Cut(metadata, delaysSeparator)
-	finished, _ := parseDoneOffsets(done, topic, base) // It is nil after an error.
+	finished, _ := parseDoneOffsets(done, topic, base) // finished is nil on error.
 	return finished, parseDelays(due, topic, base)
 }
 
-// encodeDoneOffsets returns the version and the map in at most limit characters,
-// or "" if nothing is done above the base.
-// The forwarded ranges come first. The acked ones get the rest, but leave spare characters free.
+// encodeDoneOffsets encodes the version prefix and the map in at most limit characters, or returns "" if nothing above
+// the base is done. Forwarded ranges have priority. Acked ranges fill the remaining space, minus spare characters that
+// are reserved for the delays.
 func (t *Tracker) encodeDoneOffsets(topic [16]byte, limit, spare int) string {
 	forwarded := t.done.forwardedParts(nil).trimToFit(t.base,
 		metadataCapacityBits(limit)-rangeSet{}.encodedSizeBits(t.base))
@@ -113,7 +112,7 @@ func parseDoneOffsets(metadata string, topic [16]byte, base int64) (*DoneOffsets
 	if !ours || len(body) < epochSize || base < 0 {
 		return nil, errForeignMetadata
 	}
-	m := &DoneOffsets{Base: base, Epoch: int32(binary.BigEndian.Uint32(body))} //nolint:gosec // It was an int32.
+	m := &DoneOffsets{Base: base, Epoch: int32(binary.BigEndian.Uint32(body))} //nolint:gosec // Encoded from an int32.
 	stream := bitStream{data: body[epochSize:]}
 	if !stream.readRanges(m, true) || !stream.readRanges(m, false) {
 		return nil, errForeignMetadata
@@ -138,7 +137,8 @@ func decodeWithChecksum(text string, topic [16]byte, base int64) []byte {
 
 func metadataEncoding() *base64.Encoding { return base64.RawURLEncoding.Strict() }
 
-// checksum covers the base too, so the metadata becomes invalid if a tool moves the offset and keeps the metadata.
+// checksum returns the CRC of body, topic and base. Including base invalidates the metadata if a tool changes the
+// committed offset but keeps the metadata.
 func checksum(body []byte, topic [16]byte, base int64) uint32 {
 	offset := binary.BigEndian.AppendUint64(nil, uint64(base)) //nolint:gosec // Only its bits matter.
 	return crc32.Checksum(slices.Concat(offset, topic[:], body), crc32.MakeTable(crc32.Castagnoli))

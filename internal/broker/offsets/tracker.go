@@ -5,41 +5,44 @@ import (
 	"slices"
 )
 
-// A Tracker finds the offset that is safe to commit while a Kafka partition's records finish out of order. It also
-// keeps the finished offsets above that one. They go into the commit's metadata, so that the next owner skips them.
+// A Tracker determines which offset is safe to commit while a Kafka partition's records finish out of order. It also
+// tracks the finished offsets above that one, which are stored in the commit's metadata so that the partition's next
+// owner can skip them.
 //
-// A Tracker serves one assignment of one partition.
-// It is never reused, so late acks from an earlier assignment cannot count. It is not safe for concurrent use.
+// A Tracker belongs to a single assignment of a single partition. It is never reused, so late acks from an earlier
+// assignment cannot affect it. It is not safe for concurrent use.
 //
 // Invariants:
-//   - Every offset below base is done, so base is safe to commit. It never moves back.
-//   - From base to next, an offset is unfinished or in done. So there is at most one range for each unfinished offset.
+//   - Every offset below base is done, so base is safe to commit. It never decreases.
+//   - Every offset in [base, next) is either unfinished or in done, so that interval has at most one range per
+//     unfinished offset.
 //   - base is unfinished unless it equals next.
-//   - From next on, done holds only what earlier assignments have finished. Each commit passes that on.
+//   - At or above next, done holds only offsets that earlier assignments finished. Each commit carries them forward.
 type Tracker struct {
-	base, next int64 // all below base is done; next is one above the highest offset that was added
-	unfinished int   // added and not done
+	base, next int64 // base is the lowest offset that is not done; next is the highest added offset plus one
+	unfinished int   // number of offsets that were added but are not done yet
 	epoch      int32 // the highest leader epoch added or restored
 	baseEpoch  int32 // epoch of the last done record below base; -1 if unknown
 	epochs     []leaderEpochStart
-	done       rangeSet // from base on
-	scratch    rangeSet // MetadataUsage reuses it, because it is called for each forwarded record.
+	done       rangeSet // finished offsets at or above base
+	scratch    rangeSet // buffer reused by MetadataUsage, which is called for every forwarded record
 	started    bool
 }
 
-// leaderEpochStart is the leader epoch of records from an offset on.
+// leaderEpochStart records the offset at which a leader epoch begins.
 type leaderEpochStart struct {
 	offset int64
 	epoch  int32
 }
 
-// New starts at committed, or at the first record if committed is negative. It skips offsets that restored marks done.
+// New returns a Tracker that starts at committed, or at the first record added if committed is negative. The Tracker
+// skips the offsets that are marked as done in restored.
 func New(committed int64, restored *DoneOffsets) *Tracker {
 	t := &Tracker{epoch: -1, baseEpoch: -1}
 	if restored != nil {
 		t.epoch = restored.Epoch
-		// restored.Base is above committed if the last commit has failed. The records in between are done. Nothing says
-		// which of them were forwarded (see MarkForwarded), so all count as such.
+		// restored.Base is above committed if the last commit failed. The records in between are done, but we don't
+		// know which of them were forwarded (see MarkForwarded), so treat them all as forwarded.
 		t.done = slices.Clone(restored.done)
 		if restored.Base > committed {
 			t.done = t.done.add(newDoneRange(0, restored.Base, true))
@@ -51,7 +54,8 @@ func New(committed int64, restored *DoneOffsets) *Tracker {
 	return t
 }
 
-// AfterLogTruncation returns a tracker that starts again at the base, and skips only what is done before offset.
+// AfterLogTruncation returns a new tracker for a log that was truncated at offset. The new tracker restarts at the base
+// and skips only the finished records below offset.
 func (t *Tracker) AfterLogTruncation(offset int64) *Tracker {
 	done := slices.Clone(t.done).remove(offset, math.MaxInt64)
 	again := New(t.base, &DoneOffsets{Base: t.base, Epoch: t.epoch, done: done})
@@ -72,11 +76,11 @@ type DeliveryDecision uint8
 // Results of [Tracker.Add].
 const (
 	Process DeliveryDecision = iota // process the record, then call MarkDone
-	Skip                            // it is done, or was added before
+	Skip                            // the record is already done or was already added
 )
 
-// Add takes each record in the partition's order.
-// Gaps count as done: they come from compaction, transaction markers or aborted transactions.
+// Add registers a fetched record and returns whether to process or skip it. Records must be added in offset order. Gaps
+// count as done, because they come from compaction, transaction markers or aborted transactions.
 func (t *Tracker) Add(offset int64, epoch int32) DeliveryDecision {
 	switch {
 	case !t.started:
@@ -99,7 +103,7 @@ func (t *Tracker) Add(offset int64, epoch int32) DeliveryDecision {
 	return Process
 }
 
-// UnmarkDone makes Add take an offset even if an earlier assignment has finished it.
+// UnmarkDone makes Add return Process for offset even if an earlier assignment finished it.
 func (t *Tracker) UnmarkDone(offset int64) {
 	if offset >= t.next {
 		t.done = t.done.remove(offset, offset+1)
@@ -109,8 +113,9 @@ func (t *Tracker) UnmarkDone(offset int64) {
 // MarkDone marks an offset as done and reports whether the base moved. It ignores a done or unknown offset.
 func (t *Tracker) MarkDone(offset int64) bool { return t.markOffsetDone(offset, false) }
 
-// MarkForwarded is like MarkDone, for a record that was copied to another topic, such as the dead-letter topic. A
-// commit must list it: a redelivered success is skipped by its idempotency key, but this record could run again.
+// MarkForwarded is like MarkDone, but for a record that was copied to another topic, such as the dead-letter topic. The
+// commit metadata must include such a record because it could run again if redelivered, unlike a successful record,
+// which is deduplicated by its idempotency key.
 func (t *Tracker) MarkForwarded(offset int64) bool { return t.markOffsetDone(offset, true) }
 
 func (t *Tracker) markOffsetDone(offset int64, forwarded bool) bool {
@@ -123,13 +128,13 @@ func (t *Tracker) markOffsetDone(offset int64, forwarded bool) bool {
 }
 
 // CommitOffset returns the offset to commit and the leader epoch of the record before it, or -1 for an unknown epoch.
-// ok is false until the tracker knows an offset.
+// ok is false until the tracker has a starting offset.
 func (t *Tracker) CommitOffset() (offset int64, epoch int32, ok bool) {
 	return t.base, t.baseEpoch, t.started
 }
 
-// NextOffset returns the highest added offset plus one, or -1 before the first.
-// A record below it means that the position moved back or the log was truncated. The caller then needs a new tracker.
+// NextOffset returns the offset that the tracker expects next, or -1 if it has no starting offset yet. Fetching a
+// record below it means that the position was rewound or the log was truncated, and the caller needs a new tracker.
 func (t *Tracker) NextOffset() int64 {
 	if !t.started {
 		return -1
@@ -140,10 +145,10 @@ func (t *Tracker) NextOffset() int64 {
 // UnfinishedCount returns the number of unfinished records.
 func (t *Tracker) UnfinishedCount() int { return t.unfinished }
 
-// DoneAheadCount is how many offsets above the base are known to be done.
+// DoneAheadCount returns how many offsets above the base are known to be done.
 func (t *Tracker) DoneAheadCount() int64 { return t.done.countOffsets() }
 
-// UnreadCount returns how many offsets of [start, end) are neither added nor known to be done.
+// UnreadCount returns how many offsets in [start, end) are neither added nor known to be done.
 func (t *Tracker) UnreadCount(start, end int64) int64 {
 	start = min(max(start, t.next), end)
 	return end - start - (t.done.countOffsetsFrom(start) - t.done.countOffsetsFrom(end))
@@ -154,23 +159,22 @@ func (t *Tracker) HasForwardedAbove(offset int64) bool {
 	return slices.ContainsFunc(t.done[t.done.search(offset):], isForwarded)
 }
 
-// WouldAddRange reports whether forwarding an unfinished record would add a range to those that a commit must hold.
-// It never does for the base, so a partition can always go on from there.
+// WouldAddRange reports whether forwarding the unfinished record at offset would increase the number of ranges that a
+// commit must include. It is always false for the base, so a partition can always make progress.
 func (t *Tracker) WouldAddRange(offset int64) bool {
 	before, _ := t.done.find(offset - 1)
 	after, _ := t.done.find(offset + 1)
 	return offset != t.base && !isForwarded(before) && !isForwarded(after)
 }
 
-// NextUnfinishedAfter returns the first offset after a done one that is not done.
+// NextUnfinishedAfter returns the first unfinished offset after the given offset, which must be done.
 func (t *Tracker) NextUnfinishedAfter(offset int64) int64 {
 	r, _ := t.done.find(offset)
 	return max(r.to, t.base)
 }
 
-// advanceCommitOffset moves the base past done offsets.
-// It stops at next, even if an earlier assignment has finished more. A new leader may have replaced those records,
-// which shows only when Add sees their epoch.
+// advanceCommitOffset moves the base past finished offsets. It stops at next even if an earlier assignment finished
+// later records, because a new leader may have replaced them, which cannot be detected until Add sees their epoch.
 func (t *Tracker) advanceCommitOffset() bool {
 	if len(t.done) == 0 || t.done[0].from > t.base {
 		return false
@@ -188,7 +192,7 @@ func (t *Tracker) recordEpoch(offset int64, epoch int32) {
 	t.epoch = max(t.epoch, epoch)
 }
 
-// pruneEpochs forgets the epochs of offsets below base-1. Leaders seldom change, so few remain.
+// pruneEpochs forgets the epochs of offsets below base-1. Leaders seldom change, so the list stays short.
 func (t *Tracker) pruneEpochs() {
 	last := -1
 	for i, e := range t.epochs {

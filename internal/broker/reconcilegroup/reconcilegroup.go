@@ -1,7 +1,7 @@
-// Package reconcilegroup builds the names of the sources, which are also the default reconcile groups.
+// Package reconcilegroup builds source names, which also serve as the default reconcile groups.
 //
 // A worker stores its group with every claim, and its reconciler looks up only the records that have the same group.
-// If a name changed, an upgraded worker would no longer find the unknown outcomes of the previous version.
+// If a name changed, an upgraded worker would no longer find the unknown outcomes left by the previous version.
 package reconcilegroup
 
 import "strings"
@@ -29,7 +29,7 @@ func SQS(queue, account, region string) string {
 	return group
 }
 
-// SQSQueueName returns the queue's name in a group that [SQS] has built, with or without a tenant.
+// SQSQueueName extracts the queue name from a group built by [SQS], with or without a tenant suffix.
 func SQSQueueName(group string) (name string, ok bool) {
 	rest, ok := strings.CutPrefix(group, storedQueuePrefix)
 	if !ok {

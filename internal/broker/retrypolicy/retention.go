@@ -2,37 +2,40 @@ package retrypolicy
 
 import "time"
 
-// Retention limits every delay and hold of a message, because a broker deletes an old message without a dead letter.
+// Retention limits how long a message may be delayed or held, because the broker deletes a message at the end of its
+// retention period without dead-lettering it.
 //
-// On a queue with a visibility timeout, such as SQS, the message's age decides:
+// On a queue with a visibility timeout, such as SQS, the limit depends on which part of the period the message is in:
 //
-//	the first half   Waits are as long as the other rules say.
-//	the second half  No wait is longer than one visibility timeout, as in a loop that leaves failed messages alone.
+//	the first half   The other retry rules determine the delay.
+//	the second half  Delays are capped at one visibility timeout, as in a loop that leaves failed messages alone.
 //	the last tenth   A message that fails is dead-lettered.
-//	the last 30 min  So is one that would wait for any other reason. This part is a twentieth at most.
+//	the last 30 min  Any message that would have to wait is dead-lettered. This part is at most 5% of the period.
 //
-// On a log, such as Kafka, a failing record must leave its topic at half of the retention. That leaves the other half
-// to the records behind it. But it first gets 15 minutes, because its producer may have backdated its timestamp.
-// A record that has not failed only waits for its turn, and never has to leave.
+// On a log, such as Kafka, a failing record must leave its topic halfway through the retention period, so that the
+// records behind it have the other half. It always gets at least 15 minutes of retries first, because its producer may
+// have backdated its timestamp. A record that has not failed is just waiting its turn and never has to leave.
 type Retention struct {
-	Start        time.Time     // when the message entered its present queue or topic
-	Period       time.Duration // 0 if it is unknown or unlimited
-	Visibility   time.Duration // 0 on a log
+	Start        time.Time     // when the message entered its current queue or topic
+	Period       time.Duration // the retention period; 0 if unknown or unlimited
+	Visibility   time.Duration // the visibility timeout; 0 for a log such as Kafka
 	FailingSince time.Time     // zero if the message is not known to have failed
 }
 
-// minRetryTime is the least time for which a failing record stays in its topic.
+// minRetryTime is the minimum time that a failing record is retried before retention forces it out of its topic.
 const minRetryTime = 15 * time.Minute
 
-// IsYoung reports whether a message may wait until t, whatever it waits for.
+// IsYoung reports whether the message may wait until t for any reason, which is the case during the first half of its
+// retention period.
 func (r Retention) IsYoung(t time.Time) bool { return r.Period == 0 || t.Before(r.half()) }
 
-// IsAlmostOver reports whether the last minutes of the retention have begun.
+// IsAlmostOver reports whether the message is in the final minutes of its retention period.
 func (r Retention) IsAlmostOver(now time.Time) bool {
 	return r.Period > 0 && !now.Before(r.lastMinutes())
 }
 
-// Deadline returns from when the message must leave its queue instead of waiting. ok is false if it never must.
+// Deadline returns the time at which the message must leave its queue rather than continue to wait. ok is false if
+// there is no deadline.
 func (r Retention) Deadline() (deadline time.Time, ok bool) {
 	failing := !r.FailingSince.IsZero()
 	switch {
@@ -46,13 +49,13 @@ func (r Retention) Deadline() (deadline time.Time, ok bool) {
 	return r.lastMinutes(), true
 }
 
-// IsEnding reports whether the Deadline has come.
+// IsEnding reports whether the Deadline has been reached.
 func (r Retention) IsEnding(now time.Time) bool {
 	deadline, ok := r.Deadline()
 	return ok && !now.Before(deadline)
 }
 
-// Limit shortens a wait that begins at from. The message gets a last try at its Deadline.
+// Limit caps a wait that begins at from, so that the message gets a final attempt at its Deadline.
 func (r Retention) Limit(wait time.Duration, from time.Time) time.Duration {
 	deadline, ok := r.Deadline()
 	switch {
@@ -60,7 +63,7 @@ func (r Retention) Limit(wait time.Duration, from time.Time) time.Duration {
 		return wait
 	case r.Visibility == 0 && from.Before(deadline):
 		return min(wait, deadline.Sub(from))
-	case r.Visibility == 0: // It should move to a retry topic now. If that fails, it must soon try again.
+	case r.Visibility == 0: // The record is due to move to a retry topic. If the move fails, retry it soon.
 		return min(wait, minRetryTime)
 	}
 	wait = min(wait, max(r.half().Sub(from), r.Visibility))
@@ -69,11 +72,12 @@ func (r Retention) Limit(wait time.Duration, from time.Time) time.Duration {
 			return min(wait, t.Sub(from))
 		}
 	}
-	return wait // Only a message that cannot be dead-lettered still waits now.
+	return wait // A message waits this late only if it cannot be dead-lettered.
 }
 
-// DelayUntilMoved is for a message that the worker may not dead-letter. The queue moves it once its receives are used
-// up, so it returns after a second. It returns at once if those seconds would take over half of its remaining time.
+// DelayUntilMoved returns the redelivery delay for a message that the worker is not allowed to dead-letter. The queue
+// itself moves the message once it exceeds the receive limit, so the delay is only one second. It is zero if one second
+// per remaining receive would take more than half of the remaining retention period.
 func (r Retention) DelayUntilMoved(receives ReceiveBudget, now time.Time) time.Duration {
 	needed := time.Duration(receives.Limit-receives.used()+1) * time.Second
 	if r.Period > 0 && needed > r.end().Sub(now)/2 {

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// A database has claimonce's records and the application's table.
+// A database holds claimonce's records and the application's table.
 type database struct {
 	records store.Store
 	client  *dedupe.Client
@@ -51,7 +51,7 @@ func openDynamo(ctx context.Context, cfg dedupe.Config) (database, error) {
 
 // createQueue creates the worker's queue and its dead-letter queue.
 func createQueue(ctx context.Context, client *awssqs.Client) (url string, _ error) {
-	const arn = "arn:aws:sqs:us-east-1:000000000000:payouts" // on the embedded server
+	const arn = "arn:aws:sqs:us-east-1:000000000000:payouts" // the ARN that the embedded server assigns
 	allow := fmt.Sprintf(`{"redrivePermission":"byQueue","sourceQueueArns":[%q]}`, arn)
 	_, err := client.CreateQueue(ctx, &awssqs.CreateQueueInput{
 		QueueName: aws.String("payouts-dead"), Attributes: map[string]string{"RedriveAllowPolicy": allow},

@@ -20,7 +20,8 @@ import (
 
 const signingKey = "demo"
 
-// A fakeBank follows each payout's scenario, and logs its events. It executes a repeated reference again.
+// A fakeBank handles each payout according to its scenario and logs the events. It does not deduplicate requests, so
+// repeating a reference creates another transfer.
 type fakeBank struct {
 	scenarios map[string]scenario
 	webhook   http.HandlerFunc
@@ -52,7 +53,7 @@ func (b *fakeBank) Transfer(_ context.Context, reference string, o pay.Order) (s
 	b.mu.Unlock()
 	b.logf(s.id, "bank: accepts try %d", o.Try)
 	if s.webhook == early {
-		b.finish(context.Background(), t) //nolint:contextcheck // The webhook is not a request of the worker's step.
+		b.finish(context.Background(), t) //nolint:contextcheck // The webhook must not run in the step's context.
 	}
 	return t.ID, nil
 }
@@ -102,7 +103,7 @@ func (b *fakeBank) setStatus(id string, status pay.Status) {
 	b.transfers[i].Status = status
 }
 
-// finish pays or fails a transfer, and sends its webhooks. It never resends one that fails.
+// finish marks a transfer as paid or failed and sends its webhooks. A failed webhook delivery is never retried.
 func (b *fakeBank) finish(ctx context.Context, t pay.AcceptedTransfer) {
 	s := b.scenarios[t.PayoutID]
 	status := pay.Paid
@@ -133,7 +134,8 @@ func (b *fakeBank) postWebhook(ctx context.Context, secret, body string) (status
 	return response.Code
 }
 
-// takeFault reports whether the payout's scenario has this fault. Each fault happens once.
+// takeFault reports whether to inject f now. It returns true at most once per payout, and only if the payout's scenario
+// specifies f.
 func (b *fakeBank) takeFault(payoutID string, f fault) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/examples/payout/pay"
 )
 
-// A scenario says what happens to one payout. Its outcome and its fault apply to the first try. A second try is paid.
+// A scenario describes what happens to one payout. The outcome and fault apply to the first try; a second try always
+// succeeds.
 type scenario struct {
 	id      string
 	outcome outcome
@@ -51,7 +52,7 @@ type webhookTiming int
 
 const (
 	once  webhookTiming = iota
-	early               // before the response to the order
+	early               // sent before the bank responds to the transfer request
 	twice
 	never
 )
@@ -61,10 +62,10 @@ type searchMode int
 const (
 	searchWorks searchMode = iota
 	searchIsDown
-	searchFindsNothing // This breaks the assumption of reconcile.Lookup.
+	searchFindsNothing // misses existing transfers, which violates the contract of reconcile.Lookup
 )
 
-// RunExamples runs six payouts, and prints the events of each and the counts.
+// RunExamples runs six payouts and prints each one's events, followed by a summary.
 func RunExamples(ctx context.Context, out io.Writer) error {
 	fmt.Fprintln(out, "Running six payouts on an embedded DynamoDB and SQS. This takes about 15 seconds.")
 	return run(ctx, out, out, []scenario{
@@ -77,7 +78,7 @@ func RunExamples(ctx context.Context, out io.Writer) error {
 	})
 }
 
-// RunRandom runs n payouts, half of them with a fault, and prints the counts.
+// RunRandom runs n payouts, injects a fault into about half of them, and prints a summary.
 func RunRandom(ctx context.Context, n int, seed uint64, out io.Writer) error {
 	r := rand.New(rand.NewPCG(seed, 0))
 	scenarios := make([]scenario, n)
@@ -115,11 +116,12 @@ func run(ctx context.Context, out, events io.Writer, scenarios []scenario) error
 	return errors.Join(runErr, statementErr, json.NewEncoder(out).Encode(r), r.err())
 }
 
-// A report is the last line of a run. Payments are counted at the bank, and not in the application.
+// A report is the summary printed at the end of a run. It counts payments from the bank's data rather than the
+// application's.
 type report struct {
 	Payouts       int `json:"payouts"`
-	DoubleEffects int `json:"double_effects"` // extra transfers of one try, or extra payments of one payout
-	Lost          int `json:"lost"`           // payouts that are not paid, at the bank or in the table
+	DoubleEffects int `json:"double_effects"` // duplicate transfers within a try, or duplicate payments of a payout
+	Lost          int `json:"lost"`           // payouts that the bank or the table does not show as paid
 	Unknown       int `json:"unknown"`        // payouts whose order still has an unknown outcome
 	PaidAgain     int `json:"paid_again"`     // payouts that needed a second try
 }

@@ -53,8 +53,8 @@ func (t faultyTable) Save(ctx context.Context, p pay.Payout) error {
 	return err
 }
 
-// A crashableWorker stands for one worker process. After its crash, its goroutines can write no record, settle no
-// message and order no transfer. For everybody else, that is the same as SIGKILL.
+// A crashableWorker represents one worker process. After it crashes, its goroutines can no longer write records, settle
+// messages or order transfers, so to the rest of the system the crash looks like a SIGKILL.
 type crashableWorker struct {
 	crashed atomic.Bool
 	stop    context.CancelFunc
@@ -66,12 +66,12 @@ func (w *crashableWorker) crash() error {
 	return errCrashed
 }
 
-// crashableBank is a process's connection to the bank.
+// crashableBank is a worker's bank client. It injects the crashes and network faults that each scenario specifies.
 type crashableBank struct {
 	*fakeBank
 	*crashableWorker
 
-	payoutIDs *sync.Map // by reference, also of requests that never arrived
+	payoutIDs *sync.Map // maps references to payout IDs, even for requests that never reached the bank
 }
 
 func (b crashableBank) Transfer(ctx context.Context, reference string, o pay.Order) (string, error) {
@@ -107,7 +107,7 @@ func (b crashableBank) Find(ctx context.Context, reference string) (id string, f
 	return id, found, err
 }
 
-// crashableStore is a process's connection to claimonce's records.
+// crashableStore is a worker's connection to the store. It discards writes once the worker has crashed.
 type crashableStore struct {
 	store.Store
 	*crashableWorker
@@ -117,12 +117,13 @@ func (s crashableStore) CompareAndSwap(
 	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	if s.crashed.Load() {
-		return next, nil // Nothing is written. After an error, the client would keep trying for a while.
+		return next, nil // Drop the write silently, because an error would make the client retry for a while.
 	}
 	return s.Store.CompareAndSwap(ctx, key, expect, next)
 }
 
-// crashableSource is a process's connection to the queue. After a crash, its messages wait for the visibility timeout.
+// crashableSource is a worker's connection to the queue. After a crash, the worker's messages stay hidden until their
+// visibility timeout expires.
 type crashableSource struct {
 	queue.Source
 	*crashableWorker

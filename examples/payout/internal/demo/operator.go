@@ -21,7 +21,8 @@ import (
 const (
 	// maxLookups is the number of lookups after which the reconciler leaves an order to an operator. The default is 30.
 	maxLookups = 1
-	// maxRequestDelay is how long after a lease a request can still arrive. An operator who looks sooner can miss it.
+	// maxRequestDelay is how long after a lease expires a request can still reach the bank. An operator who checks
+	// sooner could miss the transfer.
 	maxRequestDelay = maxLatency + maxClockSkew + time.Second
 )
 
@@ -44,7 +45,7 @@ func (sim *simulation) resolveIfStuck(ctx context.Context, o pay.Order) error {
 	}
 	sim.bank.logf(o.PayoutID, "operator: checks the statement, and runs %s", d.Action)
 	err = sim.decide(ctx, rec, d)
-	if errors.Is(err, store.ErrConflict) { // A lookup was faster.
+	if errors.Is(err, store.ErrConflict) { // A concurrent lookup updated the record first.
 		return nil
 	}
 	if err != nil {
@@ -53,7 +54,8 @@ func (sim *simulation) resolveIfStuck(ctx context.Context, o pay.Order) error {
 	return sim.resend(ctx, o)
 }
 
-// needsOperator reports whether no lookup will resolve a record, and no request can still be in flight.
+// needsOperator reports whether rec has an unknown outcome that lookups will not resolve, and enough time has passed
+// that no request can still be in flight.
 func needsOperator(rec store.Record) bool {
 	declinedInDoubt := rec.Attention.Reasons&store.AttentionDeclined != 0
 	lookupsExhausted := rec.Reconcile.Attempts >= maxLookups

@@ -20,13 +20,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// These times are short, so that the demonstration ends soon. In production, keep the library's defaults.
+// These durations are short so that the demo finishes quickly. In production, keep the library's defaults.
 const (
 	lease              = 3 * time.Second
 	maxClockSkew       = 2 * time.Second
 	maxLatency         = time.Second
 	maxRedeliveryDelay = 2 * time.Second
-	runTimeout         = 5 * time.Minute // after which unpaid payouts count as lost
+	runTimeout         = 5 * time.Minute // payouts still unpaid after this long count as lost
 )
 
 const (
@@ -93,7 +93,8 @@ func (sim *simulation) run(ctx context.Context) error {
 	return errors.Join(sim.advanceUntilPaid(ctx), context.Cause(ctx))
 }
 
-// advanceUntilPaid lets the poll, the bank, the customers and the operator act once a second.
+// advanceUntilPaid advances the simulation once a second until every payout is paid. Each round polls the open payouts
+// and then lets the bank, the customers and the operator act.
 func (sim *simulation) advanceUntilPaid(ctx context.Context) error {
 	unpaid := maps.Clone(sim.bank.scenarios)
 	for start := time.Now(); len(unpaid) > 0 && sleep(ctx, time.Second); {
@@ -137,7 +138,7 @@ func (sim *simulation) simulateNextPayoutEvent(ctx context.Context, p pay.Payout
 	return nil
 }
 
-// doubleClick makes two concurrent calls, of which one must succeed.
+// doubleClick invokes call twice concurrently and returns an error only if both calls fail.
 func doubleClick(call func() error) error {
 	result := make(chan error)
 	go func() { result <- call() }()
@@ -148,7 +149,7 @@ func doubleClick(call func() error) error {
 	return nil
 }
 
-// superviseWorker runs a worker until ctx ends, and starts a new one after each crash.
+// superviseWorker runs a worker until ctx is done, restarting it after each crash.
 func (sim *simulation) superviseWorker(ctx context.Context) error {
 	var processes sync.WaitGroup
 	defer processes.Wait()
@@ -178,7 +179,7 @@ func (sim *simulation) runWorker(ctx context.Context, p *crashableWorker) error 
 	app := *sim.app
 	app.Bank = crashableBank{sim.bank, p, &sim.payoutIDs}
 	cfg := app.Worker(crashableSource{source, p}, crashableStore{sim.records, p})
-	cfg.Workers = 1 // A crash then interrupts only the payout whose scenario asks for it.
+	cfg.Workers = 1 // With one handler, a crash interrupts only the payout whose scenario calls for it.
 	cfg.DrainTimeout = time.Second
 	cfg.Dedupe = shortLeaseConfig()
 	cfg.Reconciler = reconcile.Config{
@@ -191,13 +192,13 @@ func (sim *simulation) newSource() (*sqs.Source, error) {
 	return sqs.New(sim.sqs, sim.app.QueueURL, sqs.Config{VisibilityTimeout: lease, WaitTime: time.Second})
 }
 
-// compareStatement first waits until the last order is old enough to be checked.
+// compareStatement waits until the last order is old enough to be checked, and then checks the bank's statement.
 func (sim *simulation) compareStatement(ctx context.Context) error {
 	sleep(ctx, maxRequestDelay)
 	return sim.app.CompareStatement(ctx, time.Now().Add(-48*time.Hour), time.Now())
 }
 
-// sleep reports whether the time has passed before ctx ended.
+// sleep waits for d. It returns false if ctx is done first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
