@@ -10,35 +10,36 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// An import writes records for operations that have ended but that the store does not know, for example after it was
-// restored from a backup. Without a record, a redelivered message would run again. The operator supplies a list of
-// keys, previews it with PlanImport, and applies it with Import.
+// An import creates records for finished operations that are missing from the store, for example after a restore from a
+// backup. Without a record, a redelivered message would run again. The operator supplies a list of keys, previews it
+// with PlanImport, and applies it with Import.
 
-// An ImportPlan groups the operator's keys by what the store knows about them. Each group keeps the keys' order.
+// An ImportPlan groups the keys to import by the state of their records. Each group preserves the order of the keys.
 type ImportPlan struct {
-	// AsTerminated says that the operations have ended unpaid, so their records become terminated.
-	// Otherwise they are done.
+	// AsTerminated means that the operations finished without paying, so they are imported as terminated rather than
+	// completed.
 	AsTerminated bool
 
-	NewKeys    []dedupe.Key // They have no record, or [Client.Import] has given them one.
-	Completed  int          // how many have a completed record already, from a run or from an earlier import
-	Terminated int          // how many have a terminated record already; only with AsTerminated
+	NewKeys    []dedupe.Key // keys without a record or, in the result of [Client.Import], the keys imported
+	Completed  int          // number of keys already completed, by a worker or by an earlier import
+	Terminated int          // number of keys already terminated; counted only with AsTerminated
 
-	// Unresolved records are in another state than the import asks for, so decide each before any worker starts: with
-	// [ActionTerminate] if AsTerminated is set, and otherwise with [ActionResolve]. A failed record counts too, because
-	// it tells the requester that it is safe to order again. So does a terminated one that may still pay.
+	// Unresolved holds the existing records whose state contradicts the import. Decide each one before starting any
+	// worker, with [ActionTerminate] if AsTerminated is set and with [ActionResolve] otherwise. The list includes
+	// failed records, because they tell the requester that it is safe to order again, and terminated records whose last
+	// request may still take effect.
 	Unresolved []store.Record
-	Unreadable []SkippedRecord // Their records are corrupt, or from a newer version.
+	Unreadable []SkippedRecord // records that are corrupt or were written by a newer version
 }
 
-// PlanImport reads the record of each key, and changes nothing. A repeated key counts once.
-// A malformed key is an error, because the record of a misspelled key would protect nothing.
+// PlanImport previews an import by reading the record of each key. It writes nothing and ignores repeated keys. A
+// malformed key is an error, because a record under a misspelled key would not protect the real operation.
 func (c *Client) PlanImport(ctx context.Context, keys []dedupe.Key, opts RateAndProgressOptions) (ImportPlan, error) {
 	return c.planImport(ctx, ImportPlan{}, keys, opts)
 }
 
-// PlanImportAsTerminated is [Client.PlanImport] for operations that have failed without a side effect, such as declined
-// payments. Their messages and requests then run only if an operator allows a retry.
+// PlanImportAsTerminated is like [Client.PlanImport], but for operations that failed without a side effect, such as
+// declined payments. After the import, their messages and requests run only if an operator allows a retry.
 func (c *Client) PlanImportAsTerminated(
 	ctx context.Context, keys []dedupe.Key, opts RateAndProgressOptions,
 ) (ImportPlan, error) {
@@ -61,16 +62,18 @@ func (c *Client) planImport(
 	return plan.withClassifiedKeys(keys, found), nil
 }
 
-// Import records the new keys of a plan as done. Their messages and requests are then duplicates, whatever their body,
-// and get no result. So import only operations whose steps have all happened. docs/restore.md is the guide.
-// A plan of [Client.PlanImportAsTerminated] records its keys as terminated instead.
+// Import records the plan's new keys as completed, or as terminated if the plan came from
+// [Client.PlanImportAsTerminated]. Messages and requests for the completed keys are then treated as duplicates
+// regardless of their body, and get no result, so import an operation as completed only if all of its steps took
+// effect. See docs/restore.md.
 //
-// It never replaces a record. If a key has got one since the plan, the result groups the key by that record. An
-// imported record expires after the dedupe client's retention period (Window), but not before 29 days: a worker runs a
-// message of up to that age. An import knows no recovery, so that Window must also cover the workers' key TTL.
+// Import never replaces a record. If one was created after the plan was made, the result classifies the key by that
+// record. An imported record is kept for the dedupe client's retention period (Window), but for at least 29 days,
+// because workers run messages up to that age. Import does not know the workers' recovery, so the Window must also
+// cover their key TTL.
 //
-// Import first stores one audit entry for each operation. Each key then costs one write and one more entry.
-// The result is also valid after an error, at which Import stops. To go on, make a new plan.
+// Import first stores one audit entry per operation name. Each key then costs one write and one more audit entry.
+// Import stops at the first error, but its result is still valid. To continue, make a new plan.
 func (c *Client) Import(
 	ctx context.Context, plan ImportPlan, by Actor, opts RateAndProgressOptions,
 ) (ImportPlan, error) {
@@ -97,7 +100,7 @@ func (c *Client) Import(
 }
 
 // auditImportIntent stores one audit entry per operation name before the import. One per key is not needed: if a key's
-// later entry is lost, its record still says who imported it and why.
+// own entry is lost, its record still shows who imported it and why.
 func (c *Client) auditImportIntent(ctx context.Context, keys []dedupe.Key, by Actor) error {
 	audited := map[string]bool{}
 	for _, key := range keys {
@@ -113,7 +116,7 @@ func (c *Client) auditImportIntent(ctx context.Context, keys []dedupe.Key, by Ac
 	return nil
 }
 
-// classifyKeyAfterImport says what has become of a key whose import returned err.
+// classifyKeyAfterImport classifies a key based on err, the result of the attempt to import it.
 func (c *Client) classifyKeyAfterImport(
 	ctx context.Context, key dedupe.Key, err error,
 ) (importKeyClassification, error) {
@@ -124,14 +127,14 @@ func (c *Client) classifyKeyAfterImport(
 		return importKeyClassification{}, err
 	}
 	found, loadErr := c.classifyKeyForImport(ctx, key)
-	if found.status == keyIsNew { // The record in the way has expired since, so the key is still unprotected.
+	if found.status == keyIsNew { // The conflicting record has since expired, so the key is still unprotected.
 		return importKeyClassification{}, err
 	}
 	return found, loadErr
 }
 
-// An importKeyClassification is what is known about one key.
-// It holds a record only if it must, because a list may have millions.
+// An importKeyClassification is the import status of one key. Only unresolved records are kept in memory, because an
+// import may have millions of keys.
 type importKeyClassification struct {
 	status     importKeyStatus
 	unresolved *store.Record
@@ -164,9 +167,9 @@ func (c *Client) classifyKeyForImport(ctx context.Context, key dedupe.Key) (impo
 	return importKeyClassification{status: keyIsUnresolved, unresolved: &rec}, nil
 }
 
-// withClassifiedKeys adds each key by its classification.
+// withClassifiedKeys returns a copy of p with each key added to the group that matches its classification.
 func (p ImportPlan) withClassifiedKeys(keys []dedupe.Key, found []importKeyClassification) ImportPlan {
-	p.Unresolved = slices.Clip(p.Unresolved) // The plan must keep its own lists.
+	p.Unresolved = slices.Clip(p.Unresolved) // Don't append into the original plan's backing arrays.
 	p.Unreadable = slices.Clip(p.Unreadable)
 	for i, f := range found {
 		switch f.status {

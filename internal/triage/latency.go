@@ -8,25 +8,27 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file tells an operator from when a search at the provider can be trusted. Under Lookup and Void the record has
-// that time, and package rules enforces it. The other recoveries have none, so the tools can only warn.
+// This file tells an operator how long to wait before trusting a search of the provider's records. With Lookup and
+// Void, that time (the search time) follows from the record's maxLatency, and package rules enforces it. The other
+// recoveries have no maxLatency, so the tools can only show a warning.
 
-// MayStillPayWarning is for an operation that is terminated before a search can show its last request.
+// MayStillPayWarning is shown for an operation that is terminated while a search could still miss its last request.
 const MayStillPayWarning = "It may still pay, or may have paid, so don't pay it by hand or send a correction."
 
 const consequenceStopped = "No further attempt runs. It needs attention until you say what its last request did."
 
-// SearchableAt is [rules.Rules.SearchableAt].
+// SearchableAt returns the time after which the record's last request is visible in the provider's search. See
+// [rules.Rules.SearchableAt].
 func (c *Client) SearchableAt(rec store.Record) time.Time {
 	return c.engine().Rules().SearchableAt(&rec)
 }
 
-// isTooEarlyToSearch reports whether the rules would refuse a "not found" now.
+// isTooEarlyToSearch reports whether it is still too early for the rules to accept a "not found" search result.
 func (c *Client) isTooEarlyToSearch(rec store.Record) bool {
 	return c.engine().Rules().IsTooEarlyToSearch(&rec, c.engine().Now())
 }
 
-// DescribeSearchTime says when a search that finds nothing counts. It returns "" if no outcome is open.
+// DescribeSearchTime explains when an empty search result can be trusted. It returns "" if no outcome is in doubt.
 func (c *Client) DescribeSearchTime(rec store.Record) string {
 	switch at := c.SearchableAt(rec); {
 	case c.isTooEarlyToSearch(rec):
@@ -41,12 +43,14 @@ func (c *Client) DescribeSearchTime(rec store.Record) string {
 
 const lateSearchWarning = "A provider can show a request late, so a search soon after that proves nothing."
 
-// hasUnknownLatency reports whether the record may have paid, and does not say when a search would show that.
+// hasUnknownLatency reports whether the operation may have paid but has no maxLatency, so there is no way to tell when
+// the payment would appear in a search.
 func hasUnknownLatency(rec store.Record) bool {
 	return UnsafeToRepeat(rec) && rec.Recovery.MaxLatency == 0
 }
 
-// warnOfLatestAttempt gives one warning for all records of a bulk decision, or none.
+// warnOfLatestAttempt returns a single warning for a bulk decision, about the most recent attempt among the records
+// with unknown latency. It returns nil if there is no such attempt.
 func warnOfLatestAttempt(recs []store.Record) []string {
 	var latest time.Time
 	for _, rec := range recs {
@@ -60,8 +64,8 @@ func warnOfLatestAttempt(recs []store.Record) []string {
 	return []string{"The latest of their attempts was active at " + formatTime(latest) + ". " + lateSearchWarning}
 }
 
-// fitAdviceToSearchTime adds that time to advice that sends an operator to the provider. Before that time, it takes
-// back the suggestions that rest on "not found".
+// fitAdviceToSearchTime adds the search time to any advice that asks the operator to check with the provider. If it is
+// still too early to search, it also removes the suggestions that depend on a "not found" result.
 func (c *Client) fitAdviceToSearchTime(a *OperatorAdvice, rec store.Record) {
 	asksProvider := rec.State != store.StateRetryable || NeedsProviderCheck(rec)
 	if len(a.Suggestions) == 0 || !asksProvider {
@@ -91,8 +95,8 @@ func (a *OperatorAdvice) explainTerminatedEarly(rec store.Record) {
 // OnlyStops reports whether the decision terminates the operation without ruling out a side effect.
 func (p DecisionPlan) OnlyStops() bool { return rules.IsTerminatedEarly(&p.After) }
 
-// earlySearchReason says why a list's "not found" does not count for a record, or returns "". The rules cannot tell,
-// because the list may be much older than the decision.
+// earlySearchReason returns a reason to skip rec if the list was compiled too early to include its last request, and ""
+// otherwise. The rules cannot detect this: they see only the time of the decision, and the list may be much older.
 func (l BulkKeyList) earlySearchReason(rec store.Record, r rules.Rules) string {
 	if !r.IsTooEarlyToSearch(&rec, l.AsOf) {
 		return ""
@@ -100,7 +104,8 @@ func (l BulkKeyList) earlySearchReason(rec store.Record, r rules.Rules) string {
 	return "the list is too early to show its last request; search again after " + formatTime(r.SearchableAt(&rec))
 }
 
-// awaitsSearchTime reports whether it is too early to call an operator to a listed record.
+// awaitsSearchTime reports whether it is too early to alert an operator to rec, because a search could still miss its
+// last request.
 func awaitsSearchTime(rec store.Record, r rules.Rules, now time.Time) bool {
 	return r.IsTooEarlyToSearch(&rec, now) && !now.After(rules.AlertAt(&rec, r.SearchableAt(&rec)))
 }

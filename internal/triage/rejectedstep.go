@@ -2,8 +2,8 @@ package triage
 
 import "github.com/claimonce/claimonce/store"
 
-// explainRejectedStep advises on an operation whose handler has misused a step. Any deploy can let its next retry
-// succeed, so no advice may lead to doing its work in another way before it is terminated.
+// explainRejectedStep adds advice for an operation whose handler misused a step. Any deploy could make the next retry
+// succeed, so the advice must never suggest doing the work some other way before the operation is terminated.
 func (a *OperatorAdvice) explainRejectedStep(rec store.Record) {
 	a.addText("A step of its handler was rejected, and the reason says why.", describePartialCompletion(rec),
 		"If a deploy caused that, roll it back. A fixed handler must keep the names and order of the recorded steps.")

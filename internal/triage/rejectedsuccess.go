@@ -7,8 +7,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The engine rejects a success that skips a step of an earlier attempt. The usual cause is harmless, such as a canceled
-// order, so the record does not count it as a side effect. The tools warn about it instead.
+// The engine rejects a handler's success if the handler skipped a step that an earlier attempt called. The cause is
+// usually harmless, such as a canceled order, so the record does not count it as a side effect. The tools warn about it
+// instead.
 
 const (
 	rejectedSuccessFinding = "handler ran to its end without calling a required step, and may have paid outside a step"
@@ -18,7 +19,8 @@ const (
 	rejectedSuccessRedriveWarning = "; the " + rejectedSuccessFinding + ", so first check what it did"
 )
 
-// explainRejectedSuccess puts the warning before all other advice, and offers a way to record such a payment.
+// explainRejectedSuccess puts rejectedSuccessWarning before all other advice, and suggests completing the operation in
+// case the handler paid outside a step.
 func (a *OperatorAdvice) explainRejectedSuccess(rec store.Record) {
 	if !rules.HasRejectedSuccess(&rec) {
 		return

@@ -9,17 +9,17 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// OperationRouting says which operations, such as "refund", a queue's worker serves. The operation is part of a
-// record's key, so the tools need it to find the record of a dead letter that does not name it. Types maps other values
-// of the attribute Operation-Name to operations. admin.Routing has the same fields, and documents them.
+// OperationRouting describes which operations, such as "refund", a queue's worker serves. The operation is part of a
+// record's key, so the tools need the routing to find the record of a dead letter that does not specify its operation.
+// Types maps other values of the Operation-Name attribute to operations. The fields are documented on admin.Routing.
 type OperationRouting struct {
 	Operations       []string
 	Types            map[string]string
 	DefaultOperation string
 }
 
-// OperationOfMessage returns the operation that a message's attribute Operation-Name asks for,
-// or "" if that is not known.
+// OperationOfMessage returns the operation that r routes m to, based on its Operation-Name attribute, or "" if the
+// operation is not known.
 func OperationOfMessage(r OperationRouting, m *queue.Message) string {
 	name, _, err := m.Attribute(queue.DefaultOperationAttribute)
 	switch {
@@ -35,7 +35,7 @@ func OperationOfMessage(r OperationRouting, m *queue.Message) string {
 	return ""
 }
 
-// CheckRouting reports each operation that Types or DefaultOperation names, but Operations lacks.
+// CheckRouting validates r. Every operation that Types or DefaultOperation refers to must be listed in Operations.
 func CheckRouting(r OperationRouting) error {
 	var errs []error
 	if len(r.Operations) == 0 || slices.Contains(r.Operations, "") {

@@ -18,9 +18,9 @@ import (
 // This file writes an operator's decision to the store. It goes through the same engine and state machine (package
 // rules) as a worker's writes, so the write is conditional on the record that the caller has seen.
 
-// writeDecision applies a decision, and audits its outcome. ev is a [rules.Resolve], which says how an operation or a
-// step has ended, or a [rules.OperatorOverride]: see [ApplyOverride].
-// Call [Client.WriteIntentAuditEntry] first: no record may change without an entry that says who changed it.
+// writeDecision applies a decision and audits its outcome. ev is either a [rules.Resolve], which supplies the outcome
+// of an operation or step, or a [rules.OperatorOverride] (see [ApplyOverride]). Call [Client.WriteIntentAuditEntry]
+// first, because a record must never change without an audit entry showing who changed it.
 func (c *Client) writeDecision(
 	ctx context.Context, rec store.Record, ev rules.Event, action, reason string,
 ) (store.Record, error) {
@@ -34,8 +34,8 @@ func (c *Client) writeDecision(
 			steps = append(steps, dedupe.StepReport(step))
 		}
 		e := audit.EntryOf(dedupe.Transition{
-			Event:  action, // The rules have one event for several actions.
-			Reason: reason, // The engine has shortened it for the record.
+			Event:  action, // Several actions share the same rules event.
+			Reason: reason, // Use the full reason; the engine truncates the one in the record.
 
 			Key: t.Key, Fingerprint: t.Fingerprint, From: dedupe.State(t.From), To: dedupe.State(t.To),
 			Outcome: t.Outcome, Incident: t.Incident, Attempt: t.Attempt, Status: t.Status,
@@ -58,9 +58,10 @@ func (c *Client) writeDecision(
 	return rec, cmp.Or(err, unaudited)
 }
 
-// dedupeWindowFor returns the deduplication window for a write: how long the record is kept once it has ended. An
-// existing record stores its workers' window, and the rules use the longer one. A record that an operator creates has
-// none, so it gets at least the default. If it expired while its message is still queued, that message would run.
+// dedupeWindowFor returns the deduplication window for a write, that is, how long the record is kept after the
+// operation finishes. An existing record stores its workers' window, and the rules use the longer of the two. A record
+// that an operator creates has no stored window, so it gets at least the default: if it expired while its message was
+// still queued, that message would run.
 func (c *Client) dedupeWindowFor(rec store.Record) time.Duration {
 	window := c.engine().Rules().Window
 	if rec.State == store.StateAbsent {
@@ -71,11 +72,12 @@ func (c *Client) dedupeWindowFor(rec store.Record) time.Duration {
 
 var errMissingActor = errors.New("an operator's decision needs who decides and a reason")
 
-// ResolveOutcome records the outcome of an operation that is unknown, retryable or past its lease, or overrules how it
-// has ended. It costs one write. It neither audits nor asks for confirmations, so it is only for tests. Tools use
-// [Client.Decide].
+// ResolveOutcome records the outcome of an operation that is unknown, retryable or past its lease, or overrides the
+// outcome of a finished one. It costs one write. It skips auditing and confirmations, so it is only for tests. Tools
+// use [Client.Decide].
 //
-// to is StateCompleted, StateTerminated or StateRetryable. res may be nil; its OutboxMessages are stored to be sent.
+// The target state must be StateCompleted, StateTerminated or StateRetryable. If res is not nil, its OutboxMessages are
+// stored to be sent later.
 func ResolveOutcome(
 	ctx context.Context, client *dedupe.Client, seen store.Record, who, reason string, to store.State,
 	res *dedupe.Result,
@@ -86,7 +88,7 @@ func ResolveOutcome(
 func writeResolution(
 	ctx context.Context, client *dedupe.Client, seen store.Record, e rules.Resolve,
 ) (store.Record, error) {
-	e.NewOwner = rand.Text() // On a retryable or ended record, this token fences off the last worker.
+	e.NewOwner = rand.Text() // On a retryable or terminal record, this token fences off the last worker.
 	err := errMissingActor
 	if e.Operator != "" && e.Reason != "" {
 		e.Result, err = encodeResult(ctx, engine.FromClient(client), seen, e.NewOwner, e.Result)
@@ -131,8 +133,8 @@ func encodeResult(
 	return new(eng.PrepareResult(ctx, rec, writer, given)), nil
 }
 
-// encodeCorrectedResult prepares the result with which an operator replaces a completed record's result. It fails if
-// the new body cannot be stored, or would replace an encrypted one in plain text.
+// encodeCorrectedResult prepares an operator's replacement for the result of a completed record. It fails if the new
+// body cannot be stored, or if it would replace an encrypted body with plaintext.
 func encodeCorrectedResult(
 	ctx context.Context, eng *engine.Engine, rec store.Record, o rules.OperatorOverride,
 ) (*dedupe.Result, error) {
@@ -141,7 +143,7 @@ func encodeCorrectedResult(
 			dedupe.ErrNotAllowed, rules.StateOf(&rec, eng.Now()))
 	}
 	kept := eng.PrepareResult(ctx, rec, o.NewOwner, *o.Result)
-	// PrepareResult does not fail if it cannot store a body. It leaves the body out, and says why in Omitted.
+	// When PrepareResult cannot store a body, it drops the body and records the reason in Omitted instead of failing.
 	if kept.Omitted != o.Result.Omitted {
 		return nil, fmt.Errorf("the new result cannot be stored (%s); check MaxResultBytes, Blobs and Codec",
 			kept.Omitted)

@@ -38,9 +38,9 @@ func makeTable(ctx context.Context, client *dynamodb.Client, name string) error 
 	return err
 }
 
-// A claim is written, but its response is lost.
-// The SDK repeats the call, and the condition fails on its own first write.
-// A worker that blames another worker for that never runs the operation. The item in the error shows the real owner.
+// A claim is written, but the response is lost. The SDK retries the call, and the condition fails because of the first
+// write. A worker that concludes that another worker holds the claim would never run the operation. The item returned
+// with the error shows the real owner.
 func ExampleDropResponse() {
 	ctx, server := context.Background(), awstest.New()
 	_, client := clientsOf(server)
@@ -66,7 +66,7 @@ func ExampleDropResponse() {
 	// 2 calls
 }
 
-// A hook lets a test look at the server in the middle of a call. Here it sees the message just before its delete.
+// A hook lets a test inspect the server in the middle of a call. This one sees the message just before it is deleted.
 func ExampleFault() {
 	ctx, server := context.Background(), awstest.New()
 	client, _ := clientsOf(server)
@@ -107,7 +107,7 @@ func ordersQueue(server *awstest.Server) (client *sqs.Client, url *string) {
 	return client, queue.QueueUrl
 }
 
-// Each fault makes the send fail. The caller cannot tell which of the failed sends have arrived.
+// Each fault makes the send fail. The caller cannot tell which of the failed sends reached the queue.
 func ExampleServer_Inject() {
 	for _, fault := range []awstest.Fault{
 		awstest.Throttle("SendMessage"),
@@ -136,7 +136,7 @@ func ExampleServer_Inject() {
 	// no response, 1 in the queue
 }
 
-// The error gets the text that your code looks for. The fault hits only the first send.
+// This example sets the error message that the code under test looks for. The fault affects only the first send.
 func ExampleFault_WithErrorFields() {
 	server := awstest.New()
 	client, url := ordersQueue(server)
@@ -155,7 +155,7 @@ func ExampleFault_WithErrorFields() {
 	// <nil>
 }
 
-// The message arrives at once, but its response takes an hour. So the caller gives up on a send that has worked.
+// The message is enqueued immediately, but the response takes an hour, so the caller gives up on a send that succeeded.
 func ExampleDelay() {
 	server := awstest.New()
 	client, url := ordersQueue(server)
@@ -173,7 +173,7 @@ func ExampleDelay() {
 	// in the queue: 1
 }
 
-// A batch can fail in part without an error. Code that looks only at the error loses the second message.
+// A batch can partially fail without returning an error. Code that checks only the error loses the second message.
 func ExampleFailEntries() {
 	server := awstest.New()
 	client, url := ordersQueue(server)

@@ -67,7 +67,7 @@ func ExampleServer_Calls() {
 	// write units: 1
 }
 
-// Only a consistent read is sure to see the latest write.
+// Only a consistent read is guaranteed to see the latest write.
 func ExampleServer_SetReadLag() {
 	server := awstest.New()
 	client := claimsTable(server)

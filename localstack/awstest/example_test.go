@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// A worker deletes each message that it has handled. One delete is applied, but its response is lost. The SDK repeats
-// it, and nothing is delivered twice.
+// A worker deletes each message after handling it. One delete is applied, but its response is lost. The SDK retries the
+// delete, and no message is delivered twice.
 func ExampleServer() {
 	server := awstest.New()
 	client := sqs.NewFromConfig(aws.Config{
@@ -60,7 +60,7 @@ func ExampleServer_Listen() {
 	defer func() { _ = listener.Close() }()
 	client := dynamodb.NewFromConfig(aws.Config{
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
-		BaseEndpoint: aws.String(listener.URL()), // what another process is given as AWS_ENDPOINT_URL
+		BaseEndpoint: aws.String(listener.URL()), // pass this to another process as AWS_ENDPOINT_URL
 	})
 	if err := makeTable(context.Background(), client, "claims"); err != nil {
 		fmt.Println(err)
@@ -70,7 +70,7 @@ func ExampleServer_Listen() {
 	// Output: true
 }
 
-// work stands for the program under test. It handles messages until the queue is empty.
+// work stands in for the program under test. It handles messages until the queue is empty.
 func work(ctx context.Context, client *sqs.Client, queue string, handle func(body string)) {
 	for {
 		out, err := client.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{QueueUrl: &queue, MaxNumberOfMessages: 10})
@@ -88,14 +88,15 @@ func work(ctx context.Context, client *sqs.Client, queue string, handle func(bod
 	}
 }
 
-// A handler that outlasts the visibility timeout: half a minute that passes at once.
+// A handler outlasts the 30-second visibility timeout, so its message is handled twice. In fake time, the wait is
+// instant.
 func TestWorkerInFakeTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		h := newHarness(t) // made in the bubble
+		h := newHarness(t) // must be created inside the bubble
 		queue := h.queue("orders", "VisibilityTimeout", "30")
 		h.send(queue, "refund")
-		var mu sync.Mutex // fake time puts the two in order, but synchronises nothing
+		var mu sync.Mutex // Fake time orders the two handlers but does not synchronize them.
 		var handled []string
 		handle := func(body string) {
 			mu.Lock()

@@ -26,13 +26,13 @@ type refund struct {
 	Charge string `json:"charge"`
 }
 
-// A whole worker on fake time: one refund is asked for twice, the provider takes longer than the visibility timeout,
-// and the response to the completion is lost on the way. The provider is called once, and nothing is left in the queue.
-// Two minutes pass in no time.
+// This test runs a complete worker in fake time. The same refund is requested twice, the provider takes longer than the
+// visibility timeout, and the response to the completion write is lost. Even so, the provider is called only once and
+// the queue ends up empty.
 func TestRefundWorker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		server := awstest.New() // in the bubble, so that it has the bubble's clock
+		server := awstest.New() // created inside the bubble so that it uses the bubble's clock
 		cfg := aws.Config{
 			Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 			HTTPClient: server.Client(), BaseEndpoint: aws.String("http://aws.invalid"),
@@ -60,9 +60,9 @@ func TestRefundWorker(t *testing.T) {
 		}
 		var paid atomic.Int32
 		pay := func(context.Context, string, refund) (string, error) {
-			time.Sleep(90 * time.Second) // the provider; the visibility timeout is 30 s
+			time.Sleep(90 * time.Second) // simulates a provider call that outlasts the 30 s visibility timeout
 			paid.Add(1)
-			server.Inject(awstest.DropResponse("PutItem").Once()) // hits the completion, or a renewal before it
+			server.Inject(awstest.DropResponse("PutItem").Once()) // hits the completion or an earlier lease renewal
 			return "re_1", nil
 		}
 		source, err := adapter.New(queueClient, *queue.QueueUrl, adapter.Config{})
@@ -94,7 +94,7 @@ func TestRefundWorker(t *testing.T) {
 		if left := server.Messages("refunds"); len(left) != 0 {
 			t.Errorf("the queue still holds %d messages, want none", len(left))
 		}
-		// The worker also keeps its place in the table, in items whose keys begin with a tilde.
+		// Ignore the worker's bookkeeping items, whose keys begin with a tilde.
 		records := slices.DeleteFunc(server.Items("claimonce"), func(item map[string]any) bool {
 			return strings.HasPrefix(item["co_key"].(string), "~")
 		})

@@ -11,30 +11,31 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/wire"
 )
 
-// A Fault makes matching calls go wrong. Start with a constructor such as [FailBefore] or [DropResponse], set its
-// fields as needed, and pass it to [Server.Inject].
-// A Fault literal changes no response, and only runs Before and After.
+// A Fault describes a failure or delay to inject into matching calls. Start with a constructor such as [FailBefore] or
+// [DropResponse], set its fields as needed, and pass it to [Server.Inject]. A Fault created as a struct literal only
+// runs its Before and After hooks and leaves the response unchanged.
 //
-// At most one fault hits a call. Each retry by the SDK is a new call, so a fault without Times hits the retries too.
+// At most one fault applies to a call. Each SDK retry is a new call, so unless Times is set, retries are affected too.
 type Fault struct {
 	// Operation selects calls by name, for example PutItem. If empty, it matches all calls to both services.
 	Operation string
 	// Match narrows the fault to some calls of that operation, such as those to one table. Default: all of them.
 	// It is never called concurrently. It must not block or call the server.
 	Match func(Call) bool
-	// Times ends the fault after this many hits. Default: it lasts until it is removed.
+	// Times is the number of calls that the fault applies to. Default: every matching call until the fault is removed.
 	Times int
 	// Before lets a test act or pause before the call is applied or rejected. It may block, but must return when its
-	// context ends. That context ends with the client's.
+	// context is done, which happens when the client's context is done.
 	Before func(context.Context, Call)
-	// After lets a test act or pause between the call's effect and its response. It may block like Before.
+	// After lets a test act or pause after the call is applied but before the response is sent. Like Before, it may
+	// block.
 	After func(context.Context, Call)
 
 	delayBefore, delayAfter time.Duration
 	err                     *wire.Error // sent instead of the response
 	throttle                bool        // reject with the service's throttling code
 	applyCall               bool        // apply the call even if it is rejected or dropped
-	dropConn                bool        // cut the connection instead of responding
+	dropConn                bool        // drop the connection instead of responding
 	failedEntries           []int       // batch positions to skip and report as failed
 	senderFault             bool        // report failed entries as the sender's fault
 }
@@ -52,13 +53,13 @@ func FailAfter(operation string, status int, code string) Fault {
 	return f
 }
 
-// Throttle rejects calls as an overloaded service does. The SDK retries them.
+// Throttle rejects calls as an overloaded service would. The SDK retries them.
 func Throttle(operation string) Fault { return Fault{Operation: operation, throttle: true} }
 
-// DropRequest cuts the connection without applying the call. The client cannot tell it from [DropResponse].
+// DropRequest drops the connection without applying the call. To the client, it looks the same as [DropResponse].
 func DropRequest(operation string) Fault { return Fault{Operation: operation, dropConn: true} }
 
-// DropResponse applies calls and cuts the connection instead of responding.
+// DropResponse applies calls and then drops the connection instead of responding.
 func DropResponse(operation string) Fault {
 	return Fault{Operation: operation, dropConn: true, applyCall: true}
 }
@@ -69,14 +70,14 @@ func Delay(operation string, before, after time.Duration) Fault {
 	return Fault{Operation: operation, delayBefore: before, delayAfter: after}
 }
 
-// FailEntries fails the entries at these positions of an SQS batch call, without applying them. If sender is true, the
-// code is InvalidParameterValue. Otherwise it is InternalError, which may be retried. A call that is not a batch is
+// FailEntries fails the entries at the given positions of an SQS batch call, without applying them. If sender is true,
+// the code is InvalidParameterValue. Otherwise it is InternalError, which may be retried. A call that is not a batch is
 // rejected with InvalidFault.
 func FailEntries(operation string, sender bool, positions ...int) Fault {
 	return Fault{Operation: operation, senderFault: sender, failedEntries: positions}
 }
 
-// Once makes a fault hit one call only.
+// Once returns a copy of f that applies to only one call.
 func (f Fault) Once() Fault {
 	f.Times = 1
 	return f
@@ -92,7 +93,7 @@ func (f Fault) WithErrorFields(fields map[string]any) Fault {
 	return f
 }
 
-// Inject adds a fault and returns a function that removes it. Removal does not affect calls that were already hit. If
+// Inject adds a fault and returns a function that removes it. Removal does not affect calls that already matched. If
 // several faults match a call, the oldest applies.
 func (s *Server) Inject(f Fault) (remove func()) { return s.faults.add(f) }
 
@@ -135,7 +136,7 @@ func (fs *faultInjector) add(f Fault) (remove func()) {
 
 func (fs *faultInjector) removeLocked(p *Fault) {
 	if i := slices.Index(fs.active, p); i >= 0 {
-		fs.active = slices.Delete(slices.Clone(fs.active), i, i+1) // snapshot's callers still read the old one
+		fs.active = slices.Delete(slices.Clone(fs.active), i, i+1) // Clone, since snapshots share the old slice.
 	}
 }
 
@@ -145,7 +146,8 @@ func (fs *faultInjector) snapshot() []*Fault {
 	return slices.Clip(fs.active)
 }
 
-// match returns the fault that matches a call, and counts the hit. If none matches, it returns the harmless zero Fault.
+// match returns the oldest fault that matches c and counts the hit. If none matches, it returns the zero Fault, which
+// has no effect.
 func (fs *faultInjector) match(c Call) Fault {
 	fs.matchMu.Lock()
 	defer fs.matchMu.Unlock()
@@ -167,7 +169,7 @@ func (f *Fault) matches(c Call) bool {
 	return f.Match == nil || f.Match(c)
 }
 
-// countHit counts a hit; ok is false if the fault was removed meanwhile.
+// countHit counts a hit against f.Times and removes f once it is used up. It reports false if f was already removed.
 func (fs *faultInjector) countHit(f *Fault) (hit Fault, ok bool) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -208,7 +210,7 @@ func (f Fault) performFaultyCall(ctx context.Context, svc wire.Service, c Call) 
 	return svc.Call(ctx, c.Operation, c.Body)
 }
 
-// runHookAndSleep runs a hook, and then waits for d. It aborts the call if the client gives up meanwhile.
+// runHookAndSleep runs hook and then waits for d. It aborts the call if the client gives up in the meantime.
 func runHookAndSleep(ctx context.Context, c Call, hook func(context.Context, Call), d time.Duration) {
 	if hook != nil {
 		hook(ctx, c)
@@ -225,14 +227,14 @@ func runHookAndSleep(ctx context.Context, c Call, hook func(context.Context, Cal
 	}
 }
 
-// dropConnectionIf ends the connection without a response. It then does not return.
+// dropConnectionIf panics with [http.ErrAbortHandler] if drop is true, which closes the connection without a response.
 func dropConnectionIf(drop bool) {
 	if drop {
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// performPartialBatch applies a batch without the fault's entries, and reports those as failed.
+// performPartialBatch applies a batch except for the entries in f.failedEntries, which it reports as failed.
 func (f Fault) performPartialBatch(ctx context.Context, svc wire.Service, c Call) (any, *wire.Error) {
 	var in map[string]json.RawMessage
 	var entries []json.RawMessage
@@ -261,7 +263,7 @@ func (f Fault) performPartialBatch(ctx context.Context, svc wire.Service, c Call
 	return out, nil
 }
 
-// splitOffFailedEntries returns the entries that reach the service, and the response's failure for each of the others.
+// splitOffFailedEntries returns the entries to pass on to the service and a failure result for each of the others.
 func (f Fault) splitOffFailedEntries(entries []json.RawMessage) (kept []json.RawMessage, failed []any) {
 	code := "InternalError"
 	if f.senderFault {

@@ -33,7 +33,7 @@ func (s *Server) Messages(queue string) []Message {
 }
 
 // Items returns the items of a table in scan order, not key order. It returns nil if there is no such table.
-// It does not count in [Server.Calls] or [Server.Usage].
+// The call is not recorded in [Server.Calls] or [Server.Usage].
 //
 // A value is a string, [json.Number], []byte, bool, nil, []string, []json.Number, [][]byte, []any or map[string]any.
 func (s *Server) Items(table string) []map[string]any { return s.dynamo.Items(table) }
@@ -41,13 +41,14 @@ func (s *Server) Items(table string) []map[string]any { return s.dynamo.Items(ta
 // SetReadLag makes DynamoDB reads without ConsistentRead see the tables as they were d ago. Zero turns this off.
 func (s *Server) SetReadLag(d time.Duration) { s.dynamo.SetReadLag(d) }
 
-// DeleteExpired deletes the DynamoDB items whose TTL has passed at now, as AWS eventually does. It returns how many.
+// DeleteExpired deletes the DynamoDB items whose TTL has expired as of now, as AWS eventually does. It returns the
+// number of items deleted.
 func (s *Server) DeleteExpired(now time.Time) int { return s.dynamo.DeleteExpired(now) }
 
 // Usage returns the capacity that a table has consumed so far. Failed conditional writes are billed too.
 func (s *Server) Usage(table string) Usage { return Usage(s.dynamo.Usage(table)) }
 
-// Usage counts billed capacity units of a table and its indexes.
+// Usage holds the capacity units billed for a table and its indexes.
 type Usage struct {
 	Read, Write, IndexRead, IndexWrite float64
 	Requests                           int
@@ -61,7 +62,7 @@ type Call struct {
 	Time      time.Time
 }
 
-// Decode reads the body into v as [json.Unmarshal] does; use the API's field names.
+// Decode unmarshals the request body into v with [json.Unmarshal]. The field names are those of the AWS API.
 func (c Call) Decode(v any) error { return json.Unmarshal(c.Body, v) }
 
 // These limits bound the call log in programs that run for days. They do not affect CallCount.
@@ -74,7 +75,7 @@ const (
 type callLog struct {
 	mu    sync.Mutex
 	list  []Call
-	bytes int // of the bodies in list
+	bytes int // total size of the request bodies in list
 	count map[string]int
 	total int
 }
@@ -93,7 +94,8 @@ func (c *callLog) add(call Call) {
 	}
 }
 
-// Calls lists the requests since the start or the last ResetCalls, in order. It keeps the first 10,000, up to 64 MiB.
+// Calls returns, in order, the requests received since the server was created or ResetCalls was last called. Only the
+// first 10,000 are kept, up to a total of 64 MiB.
 func (s *Server) Calls() []Call {
 	s.calls.mu.Lock()
 	defer s.calls.mu.Unlock()
@@ -110,7 +112,7 @@ func (s *Server) CallCount(operation string) int {
 	return s.calls.count[operation]
 }
 
-// ResetCalls forgets all calls so far.
+// ResetCalls clears the call log and the call counts.
 func (s *Server) ResetCalls() {
 	s.calls.mu.Lock()
 	defer s.calls.mu.Unlock()

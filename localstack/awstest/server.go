@@ -26,8 +26,8 @@ import (
 // Server emulates SQS and DynamoDB for account 000000000000 in us-east-1.
 // It is an [http.Handler] and safe for concurrent use.
 //
-// A server starts no goroutine, and needs no closing. It reads the clock in each call, so it works in fake time.
-// It logs each call before it applies a fault. So [Server.Calls] also has the calls that were rejected or dropped.
+// A Server starts no goroutines and does not need to be closed. It reads the clock on each call, so it works in fake
+// time. Calls are logged before faults are applied, so [Server.Calls] includes those that were rejected or dropped.
 type Server struct {
 	sqs        *sqsd.Server
 	dynamo     *ddbd.Server
@@ -124,13 +124,13 @@ func (s *Server) writeResponse(w http.ResponseWriter, service string, out any, a
 	_, _ = w.Write(body)
 }
 
-// setDateHeader sets the header with which clients measure clock skew.
-// net/http would not set it for the in-memory client.
+// setDateHeader sets the Date header, which clients use to measure clock skew. net/http normally adds it, but the
+// in-memory client bypasses the HTTP server.
 func setDateHeader(h http.Header) {
 	h.Set("Date", time.Now().UTC().Format(http.TimeFormat))
 }
 
-// serveHealth responds like LocalStack, so that scripts which wait for it work.
+// serveHealth imitates LocalStack's health endpoint, so that scripts that wait for LocalStack work unchanged.
 func (s *Server) serveHealth(w http.ResponseWriter, path string) {
 	h := w.Header()
 	h.Set("Content-Type", "application/json")
@@ -150,8 +150,9 @@ type Listener struct {
 	done   chan struct{}
 }
 
-// Listen lets other processes reach the server. Give 127.0.0.1:0 for any free port. An address without a host, such as
-// :4566, means loopback only, because there is no access control. A server can have several listeners.
+// Listen serves s on a TCP address so that other processes can reach it. Use 127.0.0.1:0 to pick a free port. An
+// address without a host, such as :4566, binds to loopback only, because there is no access control. A server can have
+// several listeners.
 func (s *Server) Listen(addr string) (*Listener, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -170,12 +171,12 @@ func (s *Server) Listen(addr string) (*Listener, error) {
 	}
 	go func() {
 		defer close(out.done)
-		_ = out.server.Serve(l) // ends with Close
+		_ = out.server.Serve(l) // returns when Close is called
 	}()
 	return out, nil
 }
 
-// URL is the endpoint for clients. Give it to another process as AWS_ENDPOINT_URL.
+// URL returns the endpoint for clients. Pass it to another process as AWS_ENDPOINT_URL.
 func (l *Listener) URL() string { return l.url }
 
 // Close closes the listener and all its connections. The server keeps its data. Close may be called more than once.
@@ -186,7 +187,8 @@ func (l *Listener) Close() error {
 }
 
 // Client returns an HTTP client for the SDK's config. It serves each request in the caller's goroutine, without a
-// socket, so it works in a testing/synctest bubble. A request's context ends a call as a broken connection would.
+// socket, so it works in a testing/synctest bubble. Canceling a request's context aborts the call, as a broken
+// connection would.
 func (s *Server) Client() *http.Client { return &http.Client{Transport: memoryTransport{s}} }
 
 type memoryTransport struct{ handler http.Handler }
@@ -213,7 +215,7 @@ func (t memoryTransport) RoundTrip(r *http.Request) (resp *http.Response, err er
 	rec := &responseRecorder{header: http.Header{}, status: http.StatusOK}
 	defer func() {
 		if v := recover(); v != nil {
-			if v != http.ErrAbortHandler { //nolint:errorlint // net/http compares it so too
+			if v != http.ErrAbortHandler { //nolint:errorlint // net/http also compares it directly.
 				panic(v)
 			}
 			resp = nil
@@ -222,7 +224,7 @@ func (t memoryTransport) RoundTrip(r *http.Request) (resp *http.Response, err er
 	}()
 	t.handler.ServeHTTP(rec, in)
 	if err := r.Context().Err(); err != nil {
-		return nil, err // the caller is gone: the response never reaches it
+		return nil, err // The caller has given up, so it never gets the response.
 	}
 	return &http.Response{
 		Status: fmt.Sprintf("%d %s", rec.status, http.StatusText(rec.status)), StatusCode: rec.status,
@@ -231,7 +233,7 @@ func (t memoryTransport) RoundTrip(r *http.Request) (resp *http.Response, err er
 	}, nil
 }
 
-// droppedConnError returns the error that a client sees when its connection is cut.
+// droppedConnError returns the error that a client sees when its connection is dropped.
 func droppedConnError() error {
 	return &net.OpError{Op: "read", Net: "tcp", Err: syscall.ECONNRESET}
 }

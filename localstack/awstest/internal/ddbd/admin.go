@@ -187,12 +187,12 @@ func (t *table) usedKeyAttributes() []keySchemaElement {
 	return used
 }
 
-// newTableID makes a random UUID, the form of a TableId.
+// newTableID returns a random UUID to use as a TableId.
 func newTableID() string {
 	var b [16]byte
-	_, _ = rand.Read(b[:])  // never fails, see its documentation
+	_, _ = rand.Read(b[:])  // documented never to fail
 	b[6] = b[6]&0x0f | 0x40 // version 4
-	b[8] = b[8]&0x3f | 0x80 // the variant of RFC 9562
+	b[8] = b[8]&0x3f | 0x80 // RFC 9562 variant
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 }
 
@@ -202,7 +202,7 @@ type updateTableInput struct {
 	GlobalSecondaryIndexUpdates []struct{ Create *globalIndexInput }
 }
 
-// updateTable adds one index, and rejects requests that add none.
+// updateTable implements UpdateTable. The only supported update is creating exactly one index.
 func (s *Server) updateTable(in *updateTableInput) (any, error) {
 	if len(in.GlobalSecondaryIndexUpdates) != 1 || in.GlobalSecondaryIndexUpdates[0].Create == nil {
 		return nil, unsupportedError("An UpdateTable that does not create exactly one index")
@@ -234,7 +234,8 @@ func (s *Server) updateTable(in *updateTableInput) (any, error) {
 	return map[string]any{"TableDescription": t.describe("UPDATING")}, nil
 }
 
-// mergeAttributeDefinitions keeps the definitions that existing keys need; the request's come first.
+// mergeAttributeDefinitions combines the request's definitions with the table's, which the existing keys still need.
+// The request's definitions take precedence.
 func mergeAttributeDefinitions(t *table, given []attributeDefinition) []attributeDefinition {
 	merged := slices.Clone(given)
 	for _, d := range t.definitions {
@@ -315,7 +316,7 @@ func (t *table) describe(status string) tableDescription {
 	return d
 }
 
-// epochSeconds is a timestamp in the protocol's form: epoch seconds with a fraction.
+// epochSeconds converts t to the protocol's timestamp format, fractional seconds since the Unix epoch.
 func epochSeconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }
 
 type tableNameInput struct{ TableName string }

@@ -2,22 +2,22 @@ package ddbd
 
 import "github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/attr"
 
-// Units of capacity, from
+// Capacity unit sizes, from
 // https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/read-write-operations.html
 const (
 	readUnitBytes  = 4 << 10
 	writeUnitBytes = 1 << 10
 )
 
-// CapacityUsage is what a table was billed, in capacity units. The totals include the indexes.
+// CapacityUsage holds the capacity units billed for a table. Read and Write include the indexes.
 type CapacityUsage struct {
 	Read, Write           float64
 	IndexRead, IndexWrite float64
 	Requests              int // requests of any kind that touched the table
 }
 
-// Usage returns what the table was billed since it was created. Rejected conditional
-// writes count too, although their responses cannot say so.
+// Usage returns the capacity billed for the table since it was created. It includes failed conditional writes, even
+// though their responses do not report consumed capacity.
 func (s *Server) Usage(table string) CapacityUsage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -27,7 +27,7 @@ func (s *Server) Usage(table string) CapacityUsage {
 	return CapacityUsage{}
 }
 
-// capacityMeter collects the units of one request on one table.
+// capacityMeter accumulates the capacity units that one request consumes on one table.
 type capacityMeter struct {
 	table                 *table
 	read, write           float64
@@ -40,7 +40,7 @@ func newCapacityMeter(t *table) *capacityMeter {
 
 func capacityUnits(size, block int) float64 { return float64(max(1, (size+block-1)/block)) }
 
-// addRead bills size bytes; an eventually consistent read costs half.
+// addRead bills a read of size bytes. An eventually consistent read costs half as much.
 func (cm *capacityMeter) addRead(size int, consistent bool, x *globalSecondaryIndex) {
 	units := capacityUnits(size, readUnitBytes)
 	if !consistent {
@@ -53,8 +53,8 @@ func (cm *capacityMeter) addRead(size int, consistent bool, x *globalSecondaryIn
 	}
 }
 
-// addWrite bills a write that was tried: the larger of both images, and for each index
-// the entries it deletes and puts.
+// addWrite bills a write. The table is billed for the larger of the old and new items, and each index for the entries
+// that the write adds, changes or deletes.
 func (cm *capacityMeter) addWrite(old, item attr.Item) {
 	cm.addTableWrite(old, item)
 	for _, x := range cm.table.indexes {
@@ -68,9 +68,9 @@ func (cm *capacityMeter) addTableWrite(old, item attr.Item) {
 	cm.write += capacityUnits(max(old.BilledBytes(), item.BilledBytes()), writeUnitBytes)
 }
 
-// writeUnits follows "Provisioned throughput considerations for Global Secondary Indexes":
-// nothing for an unchanged entry, one write for an entry put, changed or deleted, two
-// where the key changes.
+// writeUnits returns the index's cost for a write, as documented in "Provisioned throughput considerations for Global
+// Secondary Indexes". An unchanged entry is free. Adding, changing or deleting an entry costs one write, and changing
+// its key costs two.
 func (g *globalSecondaryIndex) writeUnits(t *table, old, item attr.Item) float64 {
 	oldKey, oldEntry := g.entryForItem(t, old)
 	newKey, newEntry := g.entryForItem(t, item)
@@ -92,7 +92,7 @@ func (g *globalSecondaryIndex) writeUnits(t *table, old, item attr.Item) float64
 	}
 }
 
-// multiplyUnits multiplies the metered capacity: transactions do everything twice.
+// multiplyUnits scales the metered capacity by factor. It is used for transactions, which are billed double.
 func (cm *capacityMeter) multiplyUnits(factor float64) {
 	cm.read *= factor
 	cm.write *= factor
@@ -135,8 +135,8 @@ type consumedCapacity struct {
 	GlobalSecondaryIndexes map[string]capacityUnitsOutput `json:",omitempty"`
 }
 
-// consumedCapacity is the ConsumedCapacity of a response, nil where it was not asked for.
-// Transactions tell reads and writes apart.
+// consumedCapacity returns the ConsumedCapacity field of a response, or nil if it was not requested. For transactions,
+// it also reports read and write units separately.
 func (cm *capacityMeter) consumedCapacity(mode string, transaction bool) *consumedCapacity {
 	if mode != "TOTAL" && mode != "INDEXES" {
 		return nil

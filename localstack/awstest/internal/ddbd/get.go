@@ -40,7 +40,7 @@ func (s *Server) getItem(in *getItemInput) (any, error) {
 	}, nil
 }
 
-// prepareGet validates all but the key.
+// prepareGet validates a GetItem request, except for the contents of its key, and returns the table and projection.
 func (s *Server) prepareGet(in *getItemInput) (*table, *expr.Projection, error) {
 	if err := in.check(); err != nil {
 		return nil, nil, err
@@ -62,7 +62,7 @@ func (s *Server) prepareGet(in *getItemInput) (*table, *expr.Projection, error) 
 	return t, projection, err
 }
 
-// parseProjection parses a request's only expression; nil where none was given.
+// parseProjection parses the projection of a request that has no other expressions. It returns nil if text is nil.
 func (p expressionPlaceholders) parseProjection(text *string) (*expr.Projection, error) {
 	params, err := p.validatedPlaceholders(namedExpression{"ProjectionExpression", text})
 	if err != nil || text == nil {

@@ -10,10 +10,10 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/expr"
 )
 
-// maxPageBytes is how many bytes of items one Query or Scan reads, before filtering.
+// maxPageBytes is the maximum total size of the items that one Query or Scan reads, before filtering.
 const maxPageBytes = 1 << 20
 
-// queryOrScanInput is what Query and Scan have in common.
+// queryOrScanInput holds the parameters that Query and Scan have in common.
 type queryOrScanInput struct {
 	TableName              string
 	IndexName              string
@@ -29,7 +29,7 @@ type queryOrScanInput struct {
 }
 
 type queryOrScanOutput struct {
-	Items            *[]attr.Item `json:",omitempty"` // nil for COUNT, else never null
+	Items            *[]attr.Item `json:",omitempty"` // omitted if Select is COUNT; otherwise present even if empty
 	Count            int
 	ScannedCount     int
 	LastEvaluatedKey attr.Item         `json:",omitempty"`
@@ -77,16 +77,16 @@ const (
 	rowStop
 )
 
-// pageRowSelector says which rows a page takes.
+// pageRowSelector selects the rows to include in a page.
 type pageRowSelector struct {
 	tableOrIndexSnapshot
-	limit    int // 0 for none
+	limit    int // 0 means no limit
 	filter   expr.Condition
 	classify func(rowKey) takeSkipOrStop
 }
 
-// readPage walks rows until the limit or a megabyte is reached. As on the service, a limit
-// reached at the very last row still gives a LastEvaluatedKey.
+// readPage reads rows until it reaches the limit or maxPageBytes. Like DynamoDB, it returns a LastEvaluatedKey even if
+// the limit is reached on the very last row.
 func (p pageRowSelector) readPage(seq iter.Seq[row]) (out queryOrScanOutput, items []attr.Item, size int) {
 	var last attr.Item
 	for r := range seq {
@@ -115,7 +115,7 @@ func (p pageRowSelector) readPage(seq iter.Seq[row]) (out queryOrScanOutput, ite
 	return out, items, size
 }
 
-// buildOutput bills the page and fills in the items asked for.
+// buildOutput reads one page, bills it, and builds the response with the requested attributes.
 func (in *queryOrScanInput) buildOutput(
 	t *table, p pageRowSelector, projection *expr.Projection, seq iter.Seq[row],
 ) *queryOrScanOutput {
@@ -135,7 +135,7 @@ func (in *queryOrScanInput) buildOutput(
 	return &out
 }
 
-// parseExpressions reads filter and projection with the key condition, which is nil for Scan.
+// parseExpressions parses the key condition, filter and projection. keyCondition is nil for a Scan.
 func (in *queryOrScanInput) parseExpressions(
 	v tableOrIndexSnapshot, keyCondition *string,
 ) (p pageExpressions, err error) {
@@ -189,7 +189,7 @@ func (in *queryOrScanInput) limit() int {
 	return *in.Limit
 }
 
-// tableOrIndexSnapshot is where a page is read: a table or index at some age.
+// tableOrIndexSnapshot is the possibly stale view of a table or index from which a page is read.
 type tableOrIndexSnapshot struct {
 	table *table
 	index *globalSecondaryIndex // nil for the table itself
@@ -197,7 +197,8 @@ type tableOrIndexSnapshot struct {
 	rows  *sortedRows
 }
 
-// possiblyStaleView finds the table or index to read, as old as the request allows.
+// possiblyStaleView returns the live table and a view of the table or index to read. The view reflects the configured
+// read lag unless the request asks for a consistent read.
 func (s *Server) possiblyStaleView(in *queryOrScanInput) (*table, tableOrIndexSnapshot, error) {
 	t, err := s.findTable(in.TableName)
 	if err != nil {
@@ -223,7 +224,7 @@ func (s *Server) possiblyStaleView(in *queryOrScanInput) (*table, tableOrIndexSn
 	return t, tableOrIndexSnapshot{past, x, x.keys, &x.rows}, nil
 }
 
-// checkProjection rejects attributes that the index does not hold: a global index cannot
+// checkProjection rejects attributes that are not projected into the index, because a global secondary index cannot
 // fetch them from the table.
 func (s tableOrIndexSnapshot) checkProjection(p *expr.Projection) error {
 	if p == nil || s.index == nil || s.index.projection.ProjectionType == projectAll {
@@ -244,7 +245,7 @@ func (s tableOrIndexSnapshot) checkProjection(p *expr.Projection) error {
 	return nil
 }
 
-// exclusiveStartRowKey is the row key that an ExclusiveStartKey names, whether or not it still exists.
+// exclusiveStartRowKey converts an ExclusiveStartKey to a row key. The row does not have to exist.
 func (s tableOrIndexSnapshot) exclusiveStartRowKey(key attr.Item) (rowKey, error) {
 	whole := s.table.keys.attrs()
 	if s.index != nil {

@@ -15,7 +15,7 @@ type queryInput struct {
 	ScanIndexForward       *bool
 }
 
-// maxKeySuffix is above every index tiebreaker and every encoded sort key's last byte.
+// maxKeySuffix is the highest byte value. It is used to build upper bounds for sort keys and index tiebreakers.
 const maxKeySuffix = "\xff"
 
 func (s *Server) query(in *queryInput) (any, error) {
@@ -50,7 +50,7 @@ func (s *Server) query(in *queryInput) (any, error) {
 	return in.buildOutput(t, p, parsed.projection, q.rows(v.rows)), nil
 }
 
-// queryKeyRange is the stretch of one partition that a query reads.
+// queryKeyRange is the range of keys within one partition that a query reads.
 type queryKeyRange struct {
 	key            expr.KeyCondition
 	forward        bool
@@ -75,7 +75,7 @@ func (q *queryKeyRange) setExclusiveStartKey(v tableOrIndexSnapshot, start attr.
 	return nil
 }
 
-// rows yields the rows from where the query begins or resumes.
+// rows yields rows in query order, starting at the position where the query begins or resumes.
 func (q *queryKeyRange) rows(r *sortedRows) iter.Seq[row] {
 	part := q.key.Hash.OrderPreservingEncoding()
 	switch high, bounded := q.key.Sort.UpperBound(); {
@@ -88,14 +88,14 @@ func (q *queryKeyRange) rows(r *sortedRows) iter.Seq[row] {
 	case bounded:
 		return r.descendFrom(newRowKey(part, high, maxKeySuffix))
 	default:
-		// No sort key is longer than the limit, so this one is above them all.
+		// No sort key is longer than maxSortKeyBytes, so this key sorts after all of them.
 		return r.descendFrom(newRowKey(part, string(slices.Repeat([]byte(maxKeySuffix), maxSortKeyBytes+1)),
 			maxKeySuffix))
 	}
 }
 
-// takeSkipOrStopFunc stops at the first row that does not match after one that did, or at the end of the partition.
-// Matching rows are contiguous.
+// takeSkipOrStopFunc returns the row classifier for the query. Matching rows are contiguous, so the classifier stops at
+// the first mismatch after a match, or at the end of the partition.
 func (q *queryKeyRange) takeSkipOrStopFunc() func(rowKey) takeSkipOrStop {
 	part, started := q.key.Hash.OrderPreservingEncoding(), false
 	return func(k rowKey) takeSkipOrStop {

@@ -10,9 +10,8 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/attr"
 )
 
-// rowKey orders the rows of a table or index: by the partition key's hash, as a Scan on
-// AWS shows them, then within a partition by sort key. tiebreaker tells apart index rows whose
-// keys are equal.
+// rowKey orders the rows of a table or index the way a Scan on AWS returns them: by the hash of the partition key, then
+// by sort key within a partition. tiebreaker distinguishes index rows with equal keys.
 type rowKey struct {
 	hash                   uint64
 	part, sort, tiebreaker string
@@ -22,8 +21,8 @@ func newRowKey(part, sort, tie string) rowKey {
 	return rowKey{hash: hashPartitionKey(part), part: part, sort: sort, tiebreaker: tie}
 }
 
-// hashPartitionKey is FNV-1a with a final mix, since the top bits choose bucket and scan segment and
-// FNV alone leaves those of short keys alike.
+// hashPartitionKey computes FNV-1a followed by a mixing step. The top bits select the bucket and scan segment, and FNV
+// alone distributes those bits poorly for short keys.
 func hashPartitionKey(s string) uint64 {
 	h := uint64(14695981039346656037)
 	for i := range len(s) {
@@ -43,7 +42,7 @@ func (k rowKey) compare(o rowKey) int {
 	)
 }
 
-// scanSegment is the parallel-scan segment that the row belongs to.
+// scanSegment returns the parallel-scan segment that the row belongs to.
 func (k rowKey) scanSegment(total int) int {
 	hi, _ := bits.Mul64(k.hash, uint64(total))
 	return int(hi)
@@ -56,8 +55,8 @@ type row struct {
 
 const bucketBits = 10
 
-// sortedRows is an ordered collection: sorted slices chosen by the top bits of the hash, so
-// that an insert moves few rows and a scan still meets all of them in order.
+// sortedRows is an ordered collection of rows. It is split into sorted buckets by the top bits of the hash, so that an
+// insert shifts only a few rows while a scan still visits all rows in order.
 type sortedRows struct {
 	buckets [1 << bucketBits][]row
 	count   int
@@ -72,7 +71,7 @@ func (r *sortedRows) find(k rowKey) (bucket *[]row, at int, found bool) {
 	return bucket, at, found
 }
 
-// get returns the item, nil if there is none.
+// get returns the item stored under k, or nil if there is none.
 func (r *sortedRows) get(k rowKey) attr.Item {
 	if bucket, at, found := r.find(k); found {
 		return (*bucket)[at].item
@@ -80,7 +79,7 @@ func (r *sortedRows) get(k rowKey) attr.Item {
 	return nil
 }
 
-// put stores the item under k; a nil item deletes.
+// put stores item under k, or deletes the row if item is nil.
 func (r *sortedRows) put(k rowKey, item attr.Item) {
 	bucket, at, found := r.find(k)
 	if found {
@@ -120,7 +119,7 @@ func (r *sortedRows) ascendFrom(k rowKey) iter.Seq[row] {
 	}
 }
 
-// descendFrom yields all rows at or before k, last first.
+// descendFrom yields all rows at or before k in descending order.
 func (r *sortedRows) descendFrom(k rowKey) iter.Seq[row] {
 	return func(yield func(row) bool) {
 		_, at, found := r.find(k)

@@ -17,10 +17,10 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/wire"
 )
 
-// Server is one account's tables in one region. It is safe for concurrent use; every call
-// is atomic and never waits for anything but its turn.
+// Server holds the tables of one account in one region. It is safe for concurrent use. Every call is atomic and blocks
+// only to acquire the server's lock.
 type Server struct {
-	arnPrefix string // of tables, up to the name
+	arnPrefix string // the part of a table ARN that precedes the table name
 
 	mu      sync.Mutex
 	tables  map[string]*table
@@ -33,7 +33,7 @@ var _ wire.Service = (*Server)(nil)
 // New returns a server without tables, in account 000000000000 and region us-east-1.
 func New() *Server { return NewInRegionAndAccount("us-east-1", "000000000000") }
 
-// NewInRegionAndAccount is New in another region and account; both show in ARNs only.
+// NewInRegionAndAccount is like New, but uses the given region and account, which affect only ARNs.
 func NewInRegionAndAccount(region, account string) *Server {
 	return &Server{
 		arnPrefix: "arn:aws:dynamodb:" + region + ":" + account + ":table/",
@@ -42,17 +42,15 @@ func NewInRegionAndAccount(region, account string) *Server {
 	}
 }
 
-// SetReadLag makes GetItem, Query and Scan without ConsistentRead see the
-// tables as they were d ago; 0, the default, makes every read strongly consistent. Writes
-// made before the call that switches it on are seen at once.
+// SetReadLag makes GetItem, Query and Scan without ConsistentRead see the tables as they were d ago. The default, 0,
+// makes every read strongly consistent. Writes made before the lag was enabled are visible immediately.
 func (s *Server) SetReadLag(d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.readLag = d
 }
 
-// Call runs one operation, such as "PutItem". What it returns is JSON-marshallable and
-// never changes afterwards.
+// Call runs one operation, such as "PutItem". The result can be marshaled to JSON and is never modified afterward.
 func (s *Server) Call(_ context.Context, op string, body []byte) (any, *wire.Error) {
 	switch op {
 	case "PutItem":
@@ -127,7 +125,8 @@ func (s *Server) Items(table string) []map[string]any {
 	return items
 }
 
-// expressionAttributeValues is ExpressionAttributeValues: a bad value's message names its placeholder.
+// expressionAttributeValues decodes ExpressionAttributeValues so that the error for an invalid value includes its
+// placeholder.
 type expressionAttributeValues map[string]attr.Value
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -152,19 +151,19 @@ func (ea *expressionAttributeValues) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// expressionPlaceholders is the part that all requests with expressions share.
+// expressionPlaceholders holds the parameters shared by all requests that accept expressions.
 type expressionPlaceholders struct {
 	ExpressionAttributeNames  map[string]string
 	ExpressionAttributeValues expressionAttributeValues
 }
 
-// A namedExpression is a request's parameter that holds one. text is nil if the request lacks it.
+// A namedExpression pairs an expression with the name of its request parameter. text is nil if the parameter is absent.
 type namedExpression struct {
 	name string
 	text *string
 }
 
-// validatedPlaceholders checks that placeholders come with an expression that can use them.
+// validatedPlaceholders returns the request's placeholders after checking that it has an expression that can use them.
 func (p expressionPlaceholders) validatedPlaceholders(expressions ...namedExpression) (*expr.Placeholders, error) {
 	given, withValues := false, []string{}
 	for _, e := range expressions {
@@ -192,8 +191,8 @@ func (p expressionPlaceholders) validatedPlaceholders(expressions ...namedExpres
 	return expr.NewPlaceholders(p.ExpressionAttributeNames, p.ExpressionAttributeValues)
 }
 
-// legacyParams catches the parameters that predate expressions, so that a client still using them gets an error and not
-// a write without its condition.
+// legacyParams catches the parameters that predate expressions, so that a client still using them gets an error rather
+// than an unconditional write.
 type legacyParams struct {
 	Expected, AttributeUpdates, AttributesToGet, ConditionalOperator json.RawMessage
 	KeyConditions, QueryFilter, ScanFilter                           json.RawMessage
@@ -243,7 +242,7 @@ func missingMemberError(member string) *wire.Error {
 	return invalidValueError("null", member, "Member must not be null")
 }
 
-// checkEnum rejects a value that is given and not in the set.
+// checkEnum rejects a non-empty value that is not in set.
 func checkEnum(value, member string, set ...string) error {
 	if value == "" || slices.Contains(set, value) {
 		return nil
@@ -279,7 +278,7 @@ func classifyDecodeError(err error) *wire.Error {
 	return apiError(codeSerialization, "%s", err.Error())
 }
 
-// checkRange rejects a number out of bounds. A negative bound means no bound.
+// checkRange rejects n if it is outside [low, high]. A negative high means that there is no upper bound.
 func checkRange(n int, member string, low, high int) error {
 	value := fmt.Sprintf("'%d'", n)
 	if n < low {

@@ -17,7 +17,7 @@ type keyAttr struct {
 	kind attr.Kind
 }
 
-// keySchema is a partition key and, where sort.name is set, a sort key.
+// keySchema is a partition key and, if sort.name is set, a sort key.
 type keySchema struct{ hash, sort keyAttr }
 
 func (k keySchema) attrs() []keyAttr {
@@ -40,7 +40,7 @@ func (k keySchema) rowKey(item attr.Item, tie string) rowKey {
 	return newRowKey(item[k.hash.name].OrderPreservingEncoding(), sort, tie)
 }
 
-// extractKey returns the key's attributes of item.
+// extractKey returns the key attributes of item.
 func (k keySchema) extractKey(item attr.Item) attr.Item {
 	out := attr.Item{}
 	for _, a := range k.attrs() {
@@ -54,9 +54,9 @@ func (k keySchema) extractKey(item attr.Item) attr.Item {
 // A table is an emulated DynamoDB table: its items, and the indexes on them. The server's mu guards it.
 //
 // Invariants:
-//   - Each index holds exactly the items that have its keys. So every write goes through putOrDeleteItem.
-//   - A stored item is never changed, only replaced. So a response or a stale read can share it without a copy.
-//   - undoLog is in order of time. It has every write that a stale read may still have to undo.
+//   - Each index holds exactly the items that have its keys, so every write must go through putOrDeleteItem.
+//   - A stored item is never modified, only replaced, so responses and stale reads can share it without copying.
+//   - undoLog is in chronological order and contains every write that a stale read may still have to undo.
 type table struct {
 	name, id          string
 	arn               string
@@ -66,14 +66,15 @@ type table struct {
 	onDemand          bool
 	throughput        throughput
 	deletionProtected bool
-	ttlAttribute      string // the attribute, "" while off
+	ttlAttribute      string // name of the TTL attribute, or "" if TTL is disabled
 	indexes           []*globalSecondaryIndex
 	rows              sortedRows
 	undoLog           []staleReadUndoEntry
 	usage             CapacityUsage
 }
 
-// findTable finds a table by name or ARN; the message is that of item operations.
+// findTable looks up a table by name or ARN. Its not-found error has the message that DynamoDB uses for item
+// operations.
 func (s *Server) findTable(name string) (*table, error) {
 	if name == "" {
 		return nil, missingMemberError("tableName")
@@ -85,7 +86,7 @@ func (s *Server) findTable(name string) (*table, error) {
 	return t, nil
 }
 
-// findTableForControlPlane is findTable with the error message of table operations, such as DescribeTable.
+// findTableForControlPlane is like findTable, but uses the error message of table operations such as DescribeTable.
 func (s *Server) findTableForControlPlane(name string) (*table, error) {
 	t, err := s.findTable(name)
 	if e, ok := err.(*wire.Error); ok && e.Code == codeNotFound {
@@ -109,7 +110,6 @@ func (t *table) index(name string) *globalSecondaryIndex {
 	return t.indexes[i]
 }
 
-// globalSecondaryIndex is a global secondary index.
 type globalSecondaryIndex struct {
 	name       string
 	keys       keySchema
@@ -118,8 +118,8 @@ type globalSecondaryIndex struct {
 	rows       sortedRows
 }
 
-// entryForItem is what the index holds of a table's item: nil for one without the index's keys,
-// which makes the index sparse.
+// entryForItem returns the index's row key and entry for an item. Indexes are sparse, so the entry is nil if the item
+// lacks the index's key attributes.
 func (g *globalSecondaryIndex) entryForItem(t *table, item attr.Item) (rowKey, attr.Item) {
 	if item == nil {
 		return rowKey{}, nil
@@ -146,12 +146,13 @@ func (g *globalSecondaryIndex) project(t *table, item attr.Item) attr.Item {
 	return out
 }
 
-// encodePrimaryKey makes one string of a table's key, the length first so that no two keys share it.
+// encodePrimaryKey encodes a primary key as a single string. The partition key is length-prefixed so that distinct keys
+// never collide.
 func encodePrimaryKey(k rowKey) string {
 	return string(binary.BigEndian.AppendUint16(nil, uint16(len(k.part)))) + k.part + k.sort
 }
 
-// putOrDeleteItem replaces the item under k in the table and all its indexes; nil deletes.
+// putOrDeleteItem replaces the item under k in the table and all its indexes, or deletes it if item is nil.
 func (t *table) putOrDeleteItem(k rowKey, old, item attr.Item) {
 	t.rows.put(k, item)
 	for _, x := range t.indexes {
@@ -175,7 +176,7 @@ const (
 	maxSortKeyBytes = 1024
 )
 
-// checkKey validates a Key parameter: the key's attributes and nothing else.
+// checkKey validates a Key parameter, which must contain exactly the table's key attributes.
 func (t *table) checkKey(key attr.Item) error {
 	return t.keys.check(key)
 }
@@ -219,7 +220,7 @@ func checkKeySize(v attr.Value, hash bool) error {
 	case v.Kind == attr.KindN:
 		return nil
 	case hash && len(v.Str) > maxHashKeyBytes:
-		// The service's message lacks the blank too.
+		// The missing space after "of" matches DynamoDB's own message.
 		return validationError("One or more parameter values were invalid: "+
 			"Size of hashkey has exceeded the maximum size limit of%d bytes", maxHashKeyBytes)
 	case !hash && len(v.Str) > maxSortKeyBytes:
@@ -229,7 +230,7 @@ func checkKeySize(v attr.Value, hash bool) error {
 	return nil
 }
 
-// checkItem validates an item about to be put: the table's keys and those of its indexes.
+// checkItem validates the table and index key attributes of an item before it is written.
 func (t *table) checkItem(item attr.Item) error {
 	for i, a := range t.keys.attrs() {
 		v, ok := item[a.name]
@@ -281,7 +282,7 @@ type staleReadUndoEntry struct {
 	old attr.Item
 }
 
-// saveOldItemForStaleReads notes a write for stale reads and forgets what is too old for any.
+// saveOldItemForStaleReads appends a write to the undo log and discards entries that are older than lag.
 func (t *table) saveOldItemForStaleReads(k rowKey, old attr.Item, lag time.Duration) {
 	if lag <= 0 {
 		t.undoLog = nil
@@ -295,7 +296,7 @@ func (t *table) saveOldItemForStaleReads(k rowKey, old attr.Item, lag time.Durat
 	t.undoLog = append(t.undoLog[keep:], staleReadUndoEntry{now, k, old})
 }
 
-// staleItem is the item as it was when the lag began.
+// staleItem returns the item under k as it was at the current time minus lag.
 func (t *table) staleItem(k rowKey, lag time.Duration) attr.Item {
 	since := time.Now().Add(-lag)
 	for _, c := range t.undoLog {
@@ -306,8 +307,8 @@ func (t *table) staleItem(k rowKey, lag time.Duration) attr.Item {
 	return t.rows.get(k)
 }
 
-// staleCopy is the whole table as it was when the lag began; the table itself while
-// nothing was written since.
+// staleCopy returns a copy of the table as it was at the current time minus lag, or t itself if nothing has been
+// written since then.
 func (t *table) staleCopy(lag time.Duration) *table {
 	since := time.Now().Add(-lag)
 	first := len(t.undoLog)

@@ -1,8 +1,8 @@
-// Command awstestd serves awstest on a socket of the loopback interface, for clients in other processes.
+// Command awstestd serves awstest on a loopback address, for clients in other processes.
 //
 //	go run ./localstack/awstest/internal/cmd/awstestd -addr 127.0.0.1:4566
 //
-// It prints the address that it listens on, and ends with SIGINT or SIGTERM.
+// It prints the address that it listens on and runs until it receives SIGINT or SIGTERM.
 package main
 
 import (
