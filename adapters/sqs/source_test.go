@@ -78,7 +78,7 @@ func TestQueueAsksNoMetadataServiceBesideALocalServer(t *testing.T) {
 func TestQueueNeedsAProfileThatExists(t *testing.T) {
 	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_PROFILE": "missing"})
 	err := adapter.Queue(goodURL).Check(t.Context())
-	wantError(t, err, true, "work", "the AWS configuration does not load", "missing")
+	wantError(t, err, true, "work", "cannot load the AWS configuration", "missing")
 }
 
 func TestQueueChecksTheQueue(t *testing.T) {

@@ -97,7 +97,7 @@ func aNewerVersionWroteTheRecord(d *drill) {
 func theRecordIsCorrupt(d *drill) {
 	d.meets(nil)
 	newWard(d.harness).spoil(keyOf(subject).StoreID(), "co_state", &ddb.AttributeValueMemberS{Value: "DONE"})
-	wantTexts(d.t, d.types("inspect", exitFailed), "attribute co_state", "deleted can run again")
+	wantTexts(d.t, d.types("inspect", exitFailed), "attribute co_state", "could let the operation run again")
 }
 
 func everyMessageFails(d *drill) {

@@ -92,7 +92,7 @@ func (p *provider) recordPayment(paid payment) (id string) {
 func (p *provider) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	fmt.Fprint(w, "Pretend Payments is up. No request is in flight. This is everything that we have paid:\n\n")
+	fmt.Fprint(w, "Pretend Payments is up. No requests are in flight. All payments made so far:\n\n")
 	for _, payment := range p.paid {
 		fmt.Fprintf(w, "%s  %s EUR  %s  key %s\n", payment.id, payment.amount, payment.order, payment.key)
 	}

@@ -47,8 +47,8 @@ func openStatementShell(ctx context.Context, d *incidentDrill, stdout, stderr io
 	err = serveConsole(ctx, d, func(url string) {
 		defer stop()
 		shellErr = openShell(ctx, dir, compare, stdout, stderr,
-			"Every refund is completed, and nothing needs attention. But the provider has taken 12 EUR too much.",
-			"Compare statement.csv with the records. The report then says what to search for in the console:",
+			"Every refund has completed and nothing needs attention, yet the provider debited 12 EUR too much.",
+			"Compare statement.csv with the records. The report will tell you what to search for in the console:",
 			"\n  "+url+"\n")
 	})
 	return errors.Join(err, shellErr)

@@ -28,8 +28,8 @@ func main() {
 func run(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("payout", flag.ExitOnError)
 	countsOnly := flags.Bool("json", false, "run payouts with random faults, and print only the counts")
-	payouts := flags.Int("payouts", 500, "the number of payouts of -json")
-	seed := flags.Uint64("seed", 1, "chooses the faults of -json")
+	payouts := flags.Int("payouts", 500, "number of payouts to run with -json")
+	seed := flags.Uint64("seed", 1, "random seed for the faults injected with -json")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ func (l *loop) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		messages, err := l.receive(ctx)
 		if err != nil && ctx.Err() == nil {
-			l.log.ErrorContext(ctx, "cannot receive", "err", err)
+			l.log.ErrorContext(ctx, "cannot receive messages", "err", err)
 			select {
 			case <-ctx.Done():
 			case <-time.After(receivePause):
@@ -92,7 +92,7 @@ func (l *loop) handle(ctx context.Context, m types.Message) {
 		err = l.deadLetter(ctx, m)
 	}
 	if err != nil {
-		log.ErrorContext(ctx, "the message will return after its visibility timeout", "err", err)
+		log.ErrorContext(ctx, "the message will be redelivered after its visibility timeout", "err", err)
 	}
 }
 

@@ -142,7 +142,7 @@ func (s *Service) requireUnpaid(ctx context.Context, p Payout) error {
 	}
 	// Wait for twice the latency as a safety margin, because EndedAt comes from another machine's clock.
 	if wait := time.Until(order.EndedAt.Add(2 * s.MaxLatency)); wait > 0 {
-		return fmt.Errorf("%w: the bank may not show its order yet, so retry in %s", ErrConflict, wait)
+		return fmt.Errorf("%w: the bank may not show the order yet; retry in %s", ErrConflict, wait)
 	}
 	transfers, err := s.Bank.List(ctx, p.PayoutID)
 	if err != nil {

@@ -46,7 +46,7 @@ func (s *Service) compareWithTable(ctx context.Context, t AcceptedTransfer) erro
 	}
 	// The row stores only the latest try's account, so for earlier tries compare just the amount.
 	if t.Cents != p.Cents || (t.Try >= p.Try && t.Order != p.Order) {
-		return fmt.Errorf("order %q has another amount, account or try at the bank than in the table", t.Key().ID)
+		return fmt.Errorf("order %q has a different amount, account or try at the bank than in the table", t.Key().ID)
 	}
 	recorded := p.Status
 	if t.Try < p.Try || p.Status == Closed {

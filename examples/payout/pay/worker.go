@@ -17,9 +17,9 @@ import (
 )
 
 var (
-	errStaleOrder  = errors.New("the payout no longer waits for this try")
-	errWrongKey    = errors.New("the message does not have its order's key")
-	errOrderTooOld = errors.New("the order may have outlived its record: look for its transfer at the bank")
+	errStaleOrder  = errors.New("the payout is no longer waiting for this try")
+	errWrongKey    = errors.New("the message's idempotency key does not match its order")
+	errOrderTooOld = errors.New("the order's record may have expired: look for its transfer at the bank")
 )
 
 // Run runs the worker, the outbox relay and the status poller until ctx is done or the worker fails.

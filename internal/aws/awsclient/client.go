@@ -54,7 +54,7 @@ func bufferRequest(r *http.Request) (*http.Request, error) {
 	}
 	b, err := readAndClose(r.Body, r.ContentLength)
 	if err != nil {
-		return nil, fmt.Errorf("reading the request's body: %w", err)
+		return nil, fmt.Errorf("reading the request body: %w", err)
 	}
 	buffered := *r
 	buffered.Body = io.NopCloser(bytes.NewReader(b))
@@ -69,7 +69,7 @@ func bufferResponse(resp *http.Response) (*http.Response, error) {
 	}
 	b, err := readAndClose(resp.Body, resp.ContentLength)
 	if err != nil {
-		return nil, fmt.Errorf("the response broke off: %w", err)
+		return nil, fmt.Errorf("reading the response body: %w", err)
 	}
 	resp.Body = io.NopCloser(bytes.NewReader(b))
 	return resp, nil

@@ -37,7 +37,7 @@ func SchemaProblems(
 ) []string {
 	problems := StatusProblems(t)
 	if got, want := FormatKeySchema(t.KeySchema, t.AttributeDefinitions), FormatKeySchema(schema, defs); got != want {
-		problems = append(problems, fmt.Sprintf("its key is %s, not %s, which cannot be changed: use another table",
+		problems = append(problems, fmt.Sprintf("its key is %s, not %s; keys cannot be changed, so use another table",
 			got, want))
 	}
 	return problems
@@ -80,7 +80,7 @@ func WaitUntilActive(
 			return t, nil
 		}
 		if !backoff.Sleep(ctx, backoff.ExponentialDelay(firstWait, longestWait, try)) {
-			return nil, fmt.Errorf("it did not become ACTIVE in time: %w", ctx.Err())
+			return nil, fmt.Errorf("the table did not become ACTIVE in time: %w", ctx.Err())
 		}
 	}
 }

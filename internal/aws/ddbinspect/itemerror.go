@@ -15,8 +15,8 @@ type CorruptItemError struct {
 
 // Error implements error.
 func (e *CorruptItemError) Error() string {
-	return fmt.Sprintf("attribute %s of the stored item %s; repair the item: "+
-		"an operation whose record is deleted can run again", e.Attribute, e.Problem)
+	return fmt.Sprintf("attribute %s of the stored item %s; repair the item, "+
+		"because deleting it could let the operation run again", e.Attribute, e.Problem)
 }
 
 // Is matches [store.ErrCorrupt].

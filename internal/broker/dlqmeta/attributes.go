@@ -105,11 +105,11 @@ func FormatTime(t time.Time) string { return t.UTC().Format(timeLayout) }
 func ParseTime(name, value string) (time.Time, error) {
 	t, err := time.Parse(time.RFC3339, value)
 	if err != nil || t.IsZero() {
-		return time.Time{}, fmt.Errorf("its attribute %s is not a time such as 2026-01-31T12:00:00.000Z", name)
+		return time.Time{}, fmt.Errorf("attribute %s is not a timestamp in the form 2026-01-31T12:00:00.000Z", name)
 	}
 	return t, nil
 }
 
 // ErrRedriveRejected means that the broker rejected one redriven message, for example because it is too large. Other
 // dead letters can still be redriven.
-var ErrRedriveRejected = errors.New("the broker rejects this message")
+var ErrRedriveRejected = errors.New("the broker rejected this message")

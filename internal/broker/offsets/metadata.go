@@ -103,7 +103,7 @@ func (t *Tracker) encodeDoneOffsets(topic [16]byte, limit, spare int) string {
 }
 
 // errForeignMetadata means that the metadata belongs to another client, version, topic or offset.
-var errForeignMetadata = errors.New("the commit's metadata is no map of this topic and offset")
+var errForeignMetadata = errors.New("the commit metadata does not describe this topic and offset")
 
 // parseDoneOffsets reverses encodeDoneOffsets.
 func parseDoneOffsets(metadata string, topic [16]byte, base int64) (*DoneOffsets, error) {

@@ -36,8 +36,8 @@ type fault string
 
 const (
 	noFault          fault = ""
-	crashAfterCommit fault = "the API crashes between its commit and its send"
-	crashBeforeOrder fault = "the worker crashes before its request"
+	crashAfterCommit fault = "the API crashes after committing but before sending the message"
+	crashBeforeOrder fault = "the worker crashes before calling the bank"
 	crashAfterOrder  fault = "the worker crashes before it stores the response"
 	lostRequest      fault = "the request to the bank is lost"
 	lostResponse     fault = "the bank's response is lost"

@@ -84,7 +84,7 @@ func (sim *simulation) run(ctx context.Context) error {
 		background.Go(func() { stop(sim.superviseWorker(ctx)) })
 	}
 	for id := range sim.bank.scenarios {
-		sim.bank.logf(id, "customer: requests the payout, with a double click")
+		sim.bank.logf(id, "customer: requests the payout (and double-clicks)")
 		request := func() error { return sim.app.Request(ctx, customer, id, "ann", payoutCents) }
 		if err := doubleClick(request); err != nil {
 			return errors.Join(err, context.Cause(ctx))
@@ -131,7 +131,7 @@ func (sim *simulation) simulateNextPayoutEvent(ctx context.Context, p pay.Payout
 			}
 		}
 	case pay.Failed:
-		sim.bank.logf(p.PayoutID, "customer: corrects the account and pays again, with a double click")
+		sim.bank.logf(p.PayoutID, "customer: corrects the account and pays again (and double-clicks)")
 		return doubleClick(func() error { return sim.app.PayAgain(ctx, customer, p.PayoutID, p.Try, "ann-new") })
 	case pay.Paid, pay.Closed:
 	}

@@ -38,7 +38,7 @@ func TestCloseWaitsForAnOrderInFlight(t *testing.T) {
 		h.app.MaxLatency = time.Minute
 		h.requestAndWork()
 		h.decideFirstTry(admin.Decision{Action: admin.ActionTerminate, Verified: true})
-		wantErrorText(t, h.app.Close(t.Context(), payoutID, 1, "olga"), "may not show its order yet")
+		wantErrorText(t, h.app.Close(t.Context(), payoutID, 1, "olga"), "may not show the order yet")
 		h.deliverLateOrder()
 		<-time.After(2 * time.Minute)
 		wantErrorText(t, h.closePayout(1), "transfer tr_1 is pending")
