@@ -15,7 +15,7 @@ import (
 // MayStillPayWarning is shown for an operation that is terminated while a search could still miss its last request.
 const MayStillPayWarning = "It may still pay, or may have paid, so don't pay it by hand or send a correction."
 
-const consequenceStopped = "No further attempt runs. It needs attention until you say what its last request did."
+const consequenceStopped = "No further attempt runs. It needs attention until you record its last request's outcome."
 
 // SearchableAt returns the time after which the record's last request is visible in the provider's search. See
 // [rules.Rules.SearchableAt].
@@ -34,14 +34,14 @@ func (c *Client) DescribeSearchTime(rec store.Record) string {
 	case c.isTooEarlyToSearch(rec):
 		return "The provider may not show its last request until " + formatTime(at) + ", so search after that time."
 	case !at.IsZero():
-		return "A search that finds nothing counts only if you made it after " + formatTime(at) + "."
+		return "Trust an empty search result only if you ran the search after " + formatTime(at) + "."
 	case !hasUnknownLatency(rec):
 		return ""
 	}
 	return "Its last attempt was active at " + formatTime(rec.Lease.HeartbeatAt) + ". " + lateSearchWarning
 }
 
-const lateSearchWarning = "A provider can show a request late, so a search soon after that proves nothing."
+const lateSearchWarning = "Requests can be slow to appear at the provider, so a search soon after that proves nothing."
 
 // hasUnknownLatency reports whether the operation may have paid but has no maxLatency, so there is no way to tell when
 // the payment would appear in a search.
@@ -61,7 +61,7 @@ func warnOfLatestAttempt(recs []store.Record) []string {
 	if latest.IsZero() {
 		return nil
 	}
-	return []string{"The latest of their attempts was active at " + formatTime(latest) + ". " + lateSearchWarning}
+	return []string{"Their most recent attempt was active at " + formatTime(latest) + ". " + lateSearchWarning}
 }
 
 // fitAdviceToSearchTime adds the search time to any advice that asks the operator to check with the provider. If it is
@@ -101,7 +101,8 @@ func (l BulkKeyList) earlySearchReason(rec store.Record, r rules.Rules) string {
 	if !r.IsTooEarlyToSearch(&rec, l.AsOf) {
 		return ""
 	}
-	return "the list is too early to show its last request; search again after " + formatTime(r.SearchableAt(&rec))
+	return "the list was made too early to show its last request; " +
+		"search again after " + formatTime(r.SearchableAt(&rec))
 }
 
 // awaitsSearchTime reports whether it is too early to alert an operator to rec, because a search could still miss its

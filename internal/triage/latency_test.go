@@ -78,7 +78,7 @@ func TestBulkRetrySkipsAKeyThatWasSearchedTooEarly(t *testing.T) {
 	withBacklog(t, func(t *testing.T, b backlog) {
 		b.timeOutAtSlowBank("a")
 		time.Sleep(2 * time.Hour)
-		const tooEarly = "the list is too early to show its last request; search again after " + searchTime
+		const tooEarly = "the list was made too early to show its last request; search again after " + searchTime
 		for age, want := range map[time.Duration]string{
 			time.Hour:   "[] [a: " + tooEarly + "]",
 			time.Minute: "[a] []",

@@ -5,14 +5,14 @@ import "github.com/claimonce/claimonce/store"
 // explainRejectedStep adds advice for an operation whose handler misused a step. Any deploy could make the next retry
 // succeed, so the advice must never suggest doing the work some other way before the operation is terminated.
 func (a *OperatorAdvice) explainRejectedStep(rec store.Record) {
-	a.addText("A step of its handler was rejected, and the reason says why.", describePartialCompletion(rec),
+	a.addText("One of its steps was rejected; see the reason for details.", describePartialCompletion(rec),
 		"If a deploy caused that, roll it back. A fixed handler must keep the names and order of the recorded steps.")
 	a.addText(describeNextRun(rec, a.Cause)...)
 	if NeedsProviderCheck(rec) {
 		a.explainRetriedInDoubt(rec)
 		return
 	}
-	a.addText("If no such handler can finish it, terminate it before you do the rest in another way.")
+	a.addText("If no fixed handler can finish it, terminate it before you do the remaining work some other way.")
 	if rec.Partial() {
 		a.addText("A request under a new key must leave out the completed steps, or it repeats them.")
 	}

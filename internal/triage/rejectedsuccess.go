@@ -12,7 +12,7 @@ import (
 // instead.
 
 const (
-	rejectedSuccessFinding = "handler ran to its end without calling a required step, and may have paid outside a step"
+	rejectedSuccessFinding = "handler finished without calling a required step, and may have paid outside a step"
 
 	rejectedSuccessWarning = "The " + rejectedSuccessFinding + ". " +
 		"Check what it did before you retry, terminate or replace the operation, because the record doesn't show that."

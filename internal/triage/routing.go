@@ -39,18 +39,18 @@ func OperationOfMessage(r OperationRouting, m *queue.Message) string {
 func CheckRouting(r OperationRouting) error {
 	var errs []error
 	if len(r.Operations) == 0 || slices.Contains(r.Operations, "") {
-		errs = append(errs, errors.New("name each of the queue's operations"))
+		errs = append(errs, errors.New("the queue needs at least one operation, and each must have a name"))
 	}
 	if r.DefaultOperation != "" && !slices.Contains(r.Operations, r.DefaultOperation) {
-		errs = append(errs, fmt.Errorf("messages without a type ask for %q: list it among the operations",
+		errs = append(errs, fmt.Errorf("messages without a type are routed to %q: add it to the operations",
 			r.DefaultOperation))
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Types)) {
 		switch operation := r.Types[name]; {
 		case name == "":
-			errs = append(errs, errors.New("a type is empty: name that operation as the default one"))
+			errs = append(errs, errors.New("a message type is empty: make its operation the default instead"))
 		case !slices.Contains(r.Operations, operation):
-			errs = append(errs, fmt.Errorf("the type %q asks for %q: list it among the operations", name, operation))
+			errs = append(errs, fmt.Errorf("the type %q is routed to %q: add it to the operations", name, operation))
 		}
 	}
 	return errors.Join(errs...)

@@ -70,7 +70,7 @@ func (c *Client) dedupeWindowFor(rec store.Record) time.Duration {
 	return window
 }
 
-var errMissingActor = errors.New("an operator's decision needs who decides and a reason")
+var errMissingActor = errors.New("an operator's decision requires the operator's name and a reason")
 
 // ResolveOutcome records the outcome of an operation that is unknown, retryable or past its lease, or overrides the
 // outcome of a finished one. It costs one write. It skips auditing and confirmations, so it is only for tests. Tools

@@ -89,7 +89,7 @@ func TestRefundWorker(t *testing.T) {
 			t.Error(err)
 		}
 		if n := paid.Load(); n != 1 {
-			t.Errorf("the provider was asked %d times, want once", n)
+			t.Errorf("the provider was called %d times, want once", n)
 		}
 		if left := server.Messages("refunds"); len(left) != 0 {
 			t.Errorf("the queue still holds %d messages, want none", len(left))

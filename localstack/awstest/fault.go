@@ -241,7 +241,7 @@ func (f Fault) performPartialBatch(ctx context.Context, svc wire.Service, c Call
 	if c.Decode(&in) != nil || json.Unmarshal(in["Entries"], &entries) != nil {
 		return nil, &wire.Error{
 			Status: http.StatusBadRequest, Code: "InvalidFault",
-			Message: "awstest: FailEntries is for the batch calls of SQS; this " + c.Operation + " has no Entries",
+			Message: "awstest: FailEntries applies only to SQS batch calls; this " + c.Operation + " has no Entries",
 		}
 	}
 	kept, failed := f.splitOffFailedEntries(entries)

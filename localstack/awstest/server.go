@@ -74,7 +74,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if svc == nil {
 		s.writeResponse(w, "", nil, &wire.Error{
 			Status: http.StatusBadRequest, Code: "com.amazon.coral.service#UnknownOperationException",
-			Message: "awstest speaks the JSON protocols of SQS and DynamoDB; the header X-Amz-Target names neither",
+			Message: "unrecognized X-Amz-Target header; awstest supports only the SQS and DynamoDB JSON protocols",
 		})
 		return
 	}
@@ -137,7 +137,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, path string) {
 	setDateHeader(h)
 	if strings.TrimSuffix(path, "/") != "/_localstack/health" {
 		w.WriteHeader(http.StatusNotFound)
-		_, _ = io.WriteString(w, `{"message":"awstest serves POST of SQS and DynamoDB, and GET /_localstack/health"}`)
+		_, _ = io.WriteString(w, `{"message":"awstest serves only SQS and DynamoDB POSTs and GET /_localstack/health"}`)
 		return
 	}
 	_, _ = io.WriteString(w, `{"services":{"sqs":"running","dynamodb":"running"},"edition":"awstest"}`)
@@ -156,7 +156,7 @@ type Listener struct {
 func (s *Server) Listen(addr string) (*Listener, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		return nil, fmt.Errorf("awstest: listen: %w; give host and port, for example 127.0.0.1:0", err)
+		return nil, fmt.Errorf("awstest: listen: %w; specify a host and port, for example 127.0.0.1:0", err)
 	}
 	if host == "" {
 		host = "127.0.0.1"

@@ -29,10 +29,10 @@ func main() {
 func serve(addr string) error {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
-		return fmt.Errorf("address: %w; give host and port, for example 127.0.0.1:0", err)
+		return fmt.Errorf("address: %w; specify a host and port, for example 127.0.0.1:0", err)
 	}
 	if ip := net.ParseIP(host); host != "" && (ip == nil || !ip.IsLoopback()) {
-		return fmt.Errorf("address: %s is not of the loopback interface; there is no access control, so give 127.0.0.1",
+		return fmt.Errorf("address: %s is not a loopback address; there is no access control, so use 127.0.0.1",
 			addr)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
