@@ -12,9 +12,9 @@ import (
 // spoolBufferSize is how many items a diskSpillList keeps in memory.
 const spoolBufferSize = 20_000
 
-// A diskSpillList is a list that overflows into a temporary file, so that [Run] can scan a table that does
-// not fit in memory. Where no file can be created, as in a read-only container, the list stays in memory. Only T's
-// exported fields are kept. The zero value is an empty list.
+// A diskSpillList is a list that spills to a temporary file, so that [Run] can scan a table that does not fit in
+// memory. If the file cannot be created, as in a read-only container, the list stays in memory. Only T's exported
+// fields are written to the file. The zero value is an empty list.
 type diskSpillList[T any] struct {
 	count   int
 	buffer  []T
@@ -40,7 +40,7 @@ func (s *diskSpillList[T]) createFile() {
 	if err != nil {
 		return
 	}
-	_ = os.Remove(file.Name()) // So even a killed process leaves no keys behind. On Windows, close removes it.
+	_ = os.Remove(file.Name()) // Unlink now so that a crash leaves no keys on disk. On Windows, close removes it.
 	s.file = file
 	s.encoder = gob.NewEncoder(file)
 }
@@ -73,7 +73,7 @@ func (s *diskSpillList[T]) all() iter.Seq2[int, T] {
 
 func (s *diskSpillList[T]) close() {
 	if s.file != nil {
-		_ = s.file.Close() // Nobody reads it again.
+		_ = s.file.Close() // The file is never read again, so the error is irrelevant.
 		_ = os.Remove(s.file.Name())
 	}
 }

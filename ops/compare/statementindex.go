@@ -14,37 +14,38 @@ import (
 // This file matches the lines of a provider's statement (its export of bookings, such as payments and returns) to
 // claimonce's records, to find payments that are missing, made twice or unaccounted for.
 //
-// A record has a step for each call to the provider. A line belongs to a step if it has the id that the provider
-// returned, or a downstream key of the step: an idempotency key that the step gave the provider. Those keys are hashes
-// and are not stored, so the index derives each key that a step may have used, and looks it up.
+// A record has one step for each call to the provider. A line belongs to a step if it contains the ID that the provider
+// returned, or one of the step's downstream keys (the idempotency keys that it sent to the provider). Downstream keys
+// are hashes and are not stored, so the index derives every key that a step may have used and looks each one up.
 
-// A line's Reference is the cell in which the provider shows our key, and its ID is the provider's own id. Its Status
-// is paid, declined (this request failed), returned (a payment was taken back) or ignored (a fee, say). Otherwise it is
-// a title or footer, or unclassified: the caller has not said what its status cells mean.
+// A line's Reference is the cell in which the provider echoes our key, and its ID is the provider's own ID. Its Status
+// is normally paid, declined (this request failed), returned (a payment was reversed) or ignored (such as a fee). A
+// line can also be a title or footer, or be unclassified if the caller has not specified what its status cells mean.
 
-// statementIndex finds the lines of a statement by their downstream keys and ids, and remembers which lines have been
-// matched to a step.
+// statementIndex looks up statement lines by downstream key or provider ID, and tracks which lines have been matched to
+// a step.
 //
-// Lines are named by their index. The indexes are sorted slices, which need a third of the memory of maps.
+// Lines are identified by their position in the lines slice. The lookup tables are sorted slices, which use a third as
+// much memory as maps.
 type statementIndex struct {
 	lines             []StatementLine
 	byKey, byID       linesBySearchToken
-	byMentionedID     linesBySearchToken // the ids in a line's other cells
+	byMentionedID     linesBySearchToken // by IDs that appear anywhere in a line's text
 	flags             []lineMatchFlags
 	anyLineHasKey     bool // At least one line has a key in its reference.
-	unmatchedKeyLines int  // how many lines may have a key, and are not matched
-	repeatedLines     int  // how many lines distinctBookings has left out
+	unmatchedKeyLines int  // number of unmatched lines that may contain a key
+	repeatedLines     int  // number of lines that distinctBookings dropped as repeats
 
-	unclassified map[int32]bool // the lines that concern a step, and have no status
+	unclassified map[int32]bool // unclassified lines that are relevant to a step
 	conflicts    []string       // pairs of lines that may be one booking or two
 }
 
 type lineMatchFlags struct {
-	mayHaveKey        bool // Some cell has digits that can be a key.
-	hasKey            bool // Its reference looks like a key, or it has the key of a step.
-	matched           bool // It belongs to a known step.
-	isRecordedBooking bool // It is the very booking that the step in its reference has recorded.
-	mentionsID        bool // It is a payment that has a step's id in another cell than its own id.
+	mayHaveKey        bool // At least one cell contains digits that could be a key.
+	hasKey            bool // The line's reference looks like a key or contains a known step's key.
+	matched           bool // The line belongs to a known step.
+	isRecordedBooking bool // The line is the booking recorded by the step whose key is in its reference.
+	mentionsID        bool // The line is a payment that mentions a step's provider ID outside its own ID cell.
 }
 
 type linesBySearchToken []tokenLinePair
@@ -60,7 +61,7 @@ func newStatementIndex(lines []StatementLine) *statementIndex {
 		byKey: make(linesBySearchToken, 0, len(lines)), byID: make(linesBySearchToken, 0, len(lines)),
 	}
 	for i, line := range lines {
-		idx.addToIndexes(int32(i), line) // Two billion lines would not fit into memory.
+		idx.addToIndexes(int32(i), line) // i cannot overflow: two billion lines would not fit in memory.
 	}
 	for _, x := range []linesBySearchToken{idx.byKey, idx.byID, idx.byMentionedID} {
 		slices.SortFunc(x, func(a, b tokenLinePair) int { return bytes.Compare(a.tag[:], b.tag[:]) })
@@ -85,8 +86,8 @@ func (idx *statementIndex) addToIndexes(at int32, line StatementLine) {
 	if line.ID != "" {
 		idx.byID = append(idx.byID, tokenLinePair{searchTokenOfID(line.ID), at})
 	}
-	// A payment with a key is found by that key. Any other line, such as a return, may name its payment only by an id
-	// in its description.
+	// A payment that has a key is looked up by that key. Any other line, such as a return, might refer to its payment
+	// only through an ID in its description.
 	if line.Status != LinePaid || !idx.flags[at].hasKey {
 		for _, id := range extractIDTokens(line.searchText()) {
 			idx.byMentionedID = append(idx.byMentionedID, tokenLinePair{id, at})
@@ -104,37 +105,39 @@ func (l linesBySearchToken) find(t searchToken) (lines []int32) {
 	return lines
 }
 
-// keyEpochAndGeneration holds the counters that are hashed into a downstream key. Raising one gives a retry a new key:
-// generation when a reconciler makes the provider reject the old key, keyEpoch when an operator allows a retry, and
-// stepEpoch when the provider has cached an error under the old key.
+// keyEpochAndGeneration holds the counters that are hashed into a downstream key. Incrementing any of them gives the
+// next retry a new key. generation increases when a reconciler makes the provider reject the old key, keyEpoch when an
+// operator allows a retry, and stepEpoch when the provider has cached an error under the old key.
 type keyEpochAndGeneration struct{ generation, keyEpoch, stepEpoch int }
 
-// A keySearchRange says which keys to try beyond those that a record shows. The zero value adds none.
+// A keySearchRange specifies which keys to try in addition to those derived from a record's counters. The zero value
+// adds none.
 type keySearchRange struct {
 	firstKeyEpoch   int
-	extraIncrements int // how often the counters may have risen further, all together
+	extraIncrements int // maximum number of additional increments, summed over all counters
 }
 
-// keySearchRanges returns the ranges to try if a record's counters are not known, as after a restore from a backup. The
-// likeliest comes first. They derive 1, 35 and 20 keys for a step, so try each only while a line is unmatched.
+// keySearchRanges returns the ranges to try, most likely first, when a record's counters are unknown, for example after
+// a restore from backup. The ranges derive 1, 35 and 20 keys per step, so try each one only if unmatched lines remain.
 func keySearchRanges() []keySearchRange {
 	return []keySearchRange{
 		{},
 		{extraIncrements: rules.MaxLostKeyRotations},
-		// A key that was imported after a restore jumps past the epochs above when it is retried. That is one
+		// Retrying a key that was imported after a restore skips past the epochs covered above. That jump counts as one
 		// increment.
 		{firstKeyEpoch: rules.MaxLostKeyRotations + 1, extraIncrements: rules.MaxLostKeyRotations - 1},
 	}
 }
 
-// A lineKeyMatch is a line with a downstream key.
+// A lineKeyMatch identifies a line that contains one of a step's downstream keys.
 type lineKeyMatch struct {
 	line int32
-	// mentionOnly says that the line only mentions the step: it is ignored, or a payment under another key.
+	// mentionOnly is true if the line merely mentions the step, because it is an ignored line or a payment made under a
+	// different key.
 	mentionOnly bool
 }
 
-// directlyMatchedLines returns the lines that are about the step itself.
+// directlyMatchedLines returns the lines that belong to the step, omitting those that merely mention it.
 func directlyMatchedLines(matches []lineKeyMatch) (lines []int32) {
 	for _, m := range matches {
 		if !m.mentionOnly {
@@ -144,20 +147,21 @@ func directlyMatchedLines(matches []lineKeyMatch) (lines []int32) {
 	return lines
 }
 
-// markLinesOfRecordedPayment notes which lines are a step's recorded booking.
-// Those may name other steps, as the capture of a card payment names its authorization hold.
+// markLinesOfRecordedPayment flags the lines that represent the booking that a step recorded. Such lines may also refer
+// to other steps; for example, a card capture refers to its authorization hold.
 func (idx *statementIndex) markLinesOfRecordedPayment(matches []lineKeyMatch, id string) {
 	for _, i := range directlyMatchedLines(matches) {
 		line := idx.lines[i]
-		// id is what the provider returned to the step. If either side has no id, a payment with the key must suffice.
+		// id is the provider ID that the step recorded. If the step or the line has no ID, accept any payment that has
+		// the step's key.
 		if line.idEquals(id) || line.Status == LinePaid && (id == "" || line.ID == "") {
 			idx.flags[i].isRecordedBooking = true
 		}
 	}
 }
 
-// matchKeys calls matchKey for each key that a step may have used: with counters up to maxCounters, and as far beyond
-// as s allows.
+// matchKeys calls matchKey for every key that a step may have used. It tries all counter values up to maxCounters, plus
+// the additional values that s allows.
 func (idx *statementIndex) matchKeys(
 	key store.Key, step string, maxCounters keyEpochAndGeneration, s keySearchRange,
 ) (lines []lineKeyMatch) {
@@ -165,8 +169,8 @@ func (idx *statementIndex) matchKeys(
 	return lines
 }
 
-// mentionsRecord reports whether any line has a key or an id of a record's steps. It reads only the indexes, which
-// never change, so any goroutine may call it at any time.
+// mentionsRecord reports whether any line contains the downstream key or provider ID of one of rec's steps. It reads
+// only the immutable lookup tables, so it is safe to call concurrently with any other method.
 func (idx *statementIndex) mentionsRecord(rec *store.Record) (found bool) {
 	check := func(key searchToken) { found = found || len(idx.byKey.find(key)) > 0 }
 	for _, step := range stepsOf(rec) {
@@ -179,7 +183,7 @@ func (idx *statementIndex) mentionsRecord(rec *store.Record) (found bool) {
 	return found
 }
 
-// forEachDownstreamKey derives the keys for matchKeys.
+// forEachDownstreamKey calls visit for every downstream key that a step may have used. See matchKeys.
 func forEachDownstreamKey(
 	key store.Key, step string, maxCounters keyEpochAndGeneration, s keySearchRange, visit func(searchToken),
 ) {
@@ -198,14 +202,14 @@ func forEachDownstreamKey(
 	}
 }
 
-// matchKey returns the lines with a key in any cell, and marks as matched those that have it as their reference. The
-// others stay open to other steps: the row of a refund often has the key of its charge too.
+// matchKey returns the lines that contain key in any cell, but marks a line as matched only if key is in its reference.
+// The other lines can still match other steps, because a refund's row often includes the key of the original charge.
 func (idx *statementIndex) matchKey(key searchToken) (matches []lineKeyMatch) {
 	for _, i := range idx.byKey.find(key) {
 		line := idx.lines[i]
 		keys, hasKey := extractKeyTokens(line.Reference)
 		inReference := slices.Contains(keys, key)
-		// A fee, or a payment whose reference has another key, must not count as this step's payment.
+		// Neither a fee nor a payment with a different key in its reference counts as this step's payment.
 		aside := line.Status == LineIgnored || line.Status == LinePaid && hasKey && !inReference
 		if inReference && !aside {
 			idx.flags[i].hasKey = true
@@ -216,7 +220,8 @@ func (idx *statementIndex) matchKey(key searchToken) (matches []lineKeyMatch) {
 	return matches
 }
 
-// markMatched notes that lines belong to a step. A line may carry several keys, so another step may have it too.
+// markMatched records that the given lines belong to a step. A line can contain several keys, so it may be matched more
+// than once.
 func (idx *statementIndex) markMatched(found ...int32) {
 	for _, i := range found {
 		if idx.flags[i].mayHaveKey && !idx.flags[i].matched {
@@ -226,10 +231,10 @@ func (idx *statementIndex) markMatched(found ...int32) {
 	}
 }
 
-// linesWithID returns the lines that name a provider's id. Steps may share a line without a key, because a hold and its
-// capture often return the same id. A line that has a key and is already matched is left out, unless:
-//   - it is a failure under this very id, or
-//   - it may be a return, and is not the booking that its own step has recorded.
+// linesWithID returns the lines that contain a provider ID. Several steps may share a line that has no key, because a
+// hold and its capture often return the same ID. A line that has a key and is already matched is omitted, unless:
+//   - it is a failure whose own ID is id, or
+//   - it could be a return and is not the booking that its own step recorded.
 func (idx *statementIndex) linesWithID(id string) []int32 {
 	if id == "" {
 		return nil
@@ -251,38 +256,38 @@ func (idx *statementIndex) linesWithID(id string) []int32 {
 	})
 }
 
-// linesReferencingPayments returns the lines that name the id of a found payment, such as its return.
+// linesReferencingPayments returns the lines, such as returns, that contain the ID of one of the payments in found.
 func (idx *statementIndex) linesReferencingPayments(found []int32) (lines []int32) {
 	for _, i := range found {
 		if idx.lines[i].Status == LinePaid {
 			lines = append(lines, idx.linesWithID(idx.lines[i].ID)...)
 		}
 	}
-	// A payment with a key belongs to the step of that key, even if it shares an id with this one.
+	// A payment that has a key belongs to the step that used the key, even if it shares an ID with this step's payment.
 	return slices.DeleteFunc(lines, func(i int32) bool {
 		return idx.lines[i].Status == LinePaid && idx.flags[i].hasKey
 	})
 }
 
-// A stepPaymentSummary is what all lines of one step say together.
+// A stepPaymentSummary summarizes all the statement lines that belong to one step.
 type stepPaymentSummary struct {
-	paid   []StatementLine // one for each booking that no line cancels by its id
+	paid   []StatementLine // one line per booking, excluding bookings whose ID appears in a decline or return
 	failed []StatementLine // the declines and returns
-	// the declines that are harmless only if they came before a retry with the same key
+	// ambiguousDeclines are declines that are harmless only if they preceded a retry with the same key.
 	ambiguousDeclines []StatementLine
-	returned          bool // The step's payment was taken back, or may have been.
-	unclassified      bool // A line has no status, so the other fields are empty.
+	returned          bool // The step's payment was reversed, or may have been.
+	unclassified      bool // At least one line is unclassified, so the other fields are empty.
 }
 
-// summarizePayments marks a step's lines as matched, and works out which payments still stand. It ignores their order,
-// because some exports begin with the newest. retried says that the step may have sent one key twice, so that a decline
-// can have come before its payment.
+// summarizePayments marks a step's lines as matched and determines which payments are still in effect. It ignores line
+// order, because some exports list the newest first. retried indicates that the step may have sent the same key twice,
+// in which case a decline may belong to an attempt that preceded the payment.
 func (idx *statementIndex) summarizePayments(found []int32, retried bool) (o stepPaymentSummary) {
 	idx.markMatched(found...)
 	slices.Sort(found)
 	var booked []StatementLine
 	for _, i := range slices.Compact(found) {
-		switch line := idx.lines[i]; line.Status { //nolint:exhaustive // Any other status is not understood.
+		switch line := idx.lines[i]; line.Status { //nolint:exhaustive // Other statuses count as unclassified.
 		case LinePaid:
 			booked = append(booked, line)
 		case LineDeclined, LineReturned:
@@ -301,13 +306,14 @@ func (idx *statementIndex) summarizePayments(found []int32, retried bool) (o ste
 		mayCancel := func(paid StatementLine) bool { return !isDifferentAttempt(failure, paid, retried) }
 		mayShareKey := func(paid StatementLine) bool { return !isDifferentAttempt(failure, paid, false) }
 		switch {
-		// The failure names a payment's id, so that payment no longer stands.
+		// The failure contains a payment's ID, so it cancels that payment.
 		case slices.ContainsFunc(booked, cancels):
 			o.paid = slices.DeleteFunc(o.paid, cancels)
-		// It names no payment here, but is a return, or a decline that cannot be put down to another attempt.
+		// The failure contains none of the payments' IDs, but it is either a return or a decline that cannot be
+		// attributed to a different attempt.
 		case failure.Status == LineReturned || slices.ContainsFunc(booked, mayCancel):
 			o.returned = true
-		// Only the retry explains this decline. It may be the earlier attempt, or a later failure of the payment.
+		// The step was retried, so this decline could be either the earlier attempt or a later failure of the payment.
 		case slices.ContainsFunc(booked, mayShareKey):
 			o.ambiguousDeclines = append(o.ambiguousDeclines, failure)
 		}
@@ -316,17 +322,17 @@ func (idx *statementIndex) summarizePayments(found []int32, retried bool) (o ste
 	return o
 }
 
-// isDifferentAttempt reports whether a decline and a payment count as different attempts of their step, so that the
-// decline does not undo the payment. They do if they have different keys, or if the step was retried and each has a
-// provider's id. The caller must have ruled out that the decline names the payment's id.
+// isDifferentAttempt reports whether a decline and a payment belong to different attempts of a step, in which case the
+// decline does not cancel the payment. That is true if they have different keys, or if the step was retried and both
+// have a provider ID. The caller must first check that the decline does not contain the payment's ID.
 func isDifferentAttempt(declined, paid StatementLine, retried bool) bool {
 	bothKeyed := containsDownstreamKey(declined.Reference) && containsDownstreamKey(paid.Reference)
 	return bothKeyed && !haveCommonKey(declined.searchText(), paid.Reference) ||
 		retried && declined.hasProviderID() && paid.hasProviderID()
 }
 
-// distinctBookings returns one line for each booking.
-// Overlapping exports repeat a booking, and so does a change of status.
+// distinctBookings returns one line per booking. A booking can appear more than once if exports overlap or its status
+// changes.
 func (idx *statementIndex) distinctBookings(booked []StatementLine) (lines []StatementLine) {
 	for n, line := range booked {
 		earlier := booked[:n]
@@ -342,46 +348,49 @@ func (idx *statementIndex) distinctBookings(booked []StatementLine) (lines []Sta
 	return lines
 }
 
-// isRepeatOf reports whether two payments of a step seem to be one booking.
+// isRepeatOf reports whether two payment lines for the same step appear to be the same booking.
 func (l StatementLine) isRepeatOf(other StatementLine) bool {
 	if l.hasProviderID() {
 		return l.idEquals(other.ID)
 	}
-	// Without a provider's id, only an equal row of another export is a repeat. Equal rows of one export are two
-	// payments. exportIndex is 0 for a line that the caller built, whose export is not known.
+	// Without a provider ID, only an identical row from a different export is a repeat; identical rows within one
+	// export are separate payments. exportIndex is 0 for lines built by the caller, whose export is unknown.
 	return l.metadata().exportIndex > 0 && l.equals(other) && !l.isFromSameExport(other)
 }
 
-// mayBeSeparateBooking reports whether a line that seems to be a repeat may be another booking after all.
+// mayBeSeparateBooking reports whether a line that looks like a repeat of other could in fact be a separate booking.
 func (l StatementLine) mayBeSeparateBooking(other StatementLine) bool {
 	switch {
-	// Without an id, two payments on one day can give equal rows. Trust only a time of day, in different exports.
+	// Without an ID, two payments on the same day can produce identical rows. Treat them as one booking only if they
+	// include a time of day and come from different exports.
 	case !l.hasProviderID():
 		return l.equals(other) && (!l.metadata().hasTimeOfDay || l.isFromSameExport(other))
 	case !l.idEquals(other.ID):
 		return false
-	// Id and status are the same. An overlap explains that only if the exports differ and the other cells do not.
+	// The ID and status both match. Overlapping exports explain that only if the rows come from different exports and
+	// their other cells match too.
 	case l.metadata().statusCells == other.metadata().statusCells:
 		return l.digest != other.digest || l.isFromSameExport(other)
 	}
-	// The statuses differ, as in pending and settled. One booking may gain ids that way, but none of its ids changes.
+	// The statuses differ, for example pending and settled. A booking may gain IDs when its status changes, but its
+	// existing IDs stay the same.
 	return l.metadata().otherIDCount == other.metadata().otherIDCount && l.idDigest != other.idDigest
 }
 
-// equals reports whether two rows have the same content. digest is a hash of the cells besides Reference and ID.
+// equals reports whether two rows have the same content. The digest covers the cells other than Reference and ID.
 func (l StatementLine) equals(other StatementLine) bool {
 	return l.digest == other.digest && l.Reference == other.Reference && l.ID == other.ID
 }
 
-// isFromSameExport is true of two rows below one header.
+// isFromSameExport reports whether l and other are distinct rows under the same header in the same file.
 func (l StatementLine) isFromSameExport(other StatementLine) bool {
 	export := l.metadata().exportIndex
 	return export > 0 && export == other.metadata().exportIndex && l.File == other.File && l.Number != other.Number
 }
 
-// isPaidTwice is a quick check for a step outside the tenant or operation being compared. It marks no line as matched.
-// It looks for two distinct payments and no return. The caller need not have classified such a step's lines, so two
-// unclassified lines with the same status text count as payments too.
+// isPaidTwice reports whether found contains two distinct payments and no return, without marking any line as matched.
+// It is a quick check for steps outside the tenant or operation being compared. The caller is not required to classify
+// those steps' lines, so two unclassified lines with the same status text also count as payments.
 func (idx *statementIndex) isPaidTwice(found []int32) bool {
 	return !slices.ContainsFunc(found, func(i int32) bool { return idx.lines[i].Status == LineReturned }) &&
 		slices.ContainsFunc(found, func(i int32) bool {
@@ -394,7 +403,7 @@ func (idx *statementIndex) isPaidTwice(found []int32) bool {
 		})
 }
 
-// describeProblemLocations describes a problem, if it has any places.
+// describeProblemLocations formats a problem followed by the places where it occurs. It returns nil if places is empty.
 func describeProblemLocations(problem string, places []string) []string {
 	const maxShown = 20
 	if len(places) == 0 {
@@ -403,14 +412,14 @@ func describeProblemLocations(problem string, places []string) []string {
 	return []string{problem + ": " + strings.Join(places[:min(len(places), maxShown)], ", ")}
 }
 
-// unclearLineProblems describes the lines that concern a step, and whose meaning is unknown.
-// unclassified reports whether the caller can classify any of them.
+// unclearLineProblems describes the lines that are relevant to a step but could not be interpreted. The unclassified
+// result reports whether the caller can resolve any of them by classifying more status values.
 func (idx *statementIndex) unclearLineProblems() (problems []string, unclassified bool) {
 	var cells, texts []string
 	seen := map[string]bool{}
 	for _, i := range slices.Sorted(maps.Keys(idx.unclassified)) {
 		line := idx.lines[i]
-		// The row was taken for a title or a footer, so it has no status cells that the caller could classify.
+		// The row was parsed as a title or footer, so it has no status cells for the caller to classify.
 		if line.Status != lineUnclassified {
 			texts = append(texts, line.location())
 			continue
@@ -432,16 +441,16 @@ func (idx *statementIndex) unclearLineProblems() (problems []string, unclassifie
 	return problems, len(cells) > 0
 }
 
-// unmatchedLines returns the lines that no step has matched. A line without a key is unrelated: it may be a fee, or a
-// payment by hand. But that holds only for a file that shows the keys of our payments. In any other file, the ids must
-// explain every line, because a second payment has no key there either.
+// unmatchedLines returns the lines that matched no step. In a file that includes our payments' keys, a line without a
+// key is considered unrelated, such as a fee or a manual payment. In any other file, every line must be accounted for
+// by its ID, because a duplicate payment would have no key either.
 func (idx *statementIndex) unmatchedLines(
 	showsKeys func(StatementLine) bool,
 ) (unexplained []Discrepancy, foreign []StatementLine) {
 	type booking struct{ reference, id string }
 	seen := map[booking]bool{}
 	for i, line := range idx.lines {
-		// Declines, ignored lines, titles and footers show no payment, so they need no record.
+		// Declines, ignored lines, titles and footers are not payments, so they do not need a matching record.
 		if idx.flags[i].matched || line.Status == LineDeclined || line.Status == LineIgnored ||
 			line.Status == lineTitleOrFooter {
 			continue
@@ -450,10 +459,12 @@ func (idx *statementIndex) unmatchedLines(
 		switch {
 		case !idx.flags[i].hasKey && !idx.flags[i].mentionsID && showsKeys(line):
 			foreign = append(foreign, line)
-		// The line may be ours, but may not be a payment. unclearLineProblems asks the caller to classify it.
+		// The line may be ours, but we cannot tell whether it is a payment. unclearLineProblems asks the caller to
+		// classify it.
 		case line.Status == lineUnclassified:
 			idx.unclassified[int32(i)] = true
-		// Report a booking once, even if exports repeat it. A line without an id may be another booking each time.
+		// Report each booking once, even if several exports contain it. Lines without an ID are always reported,
+		// because each could be a separate booking.
 		case line.ID == "" || !seen[this]:
 			seen[this] = true
 			unexplained = append(unexplained, Discrepancy{Kind: NoRecord, Lines: idx.lines[i : i+1 : i+1]})
@@ -462,7 +473,7 @@ func (idx *statementIndex) unmatchedLines(
 	return unexplained, foreign
 }
 
-// filesWithKeys returns the files in which a key can be told from other text, even without a matching record.
+// filesWithKeys returns the files with at least one reference that is recognizable as a key by its format alone.
 func (idx *statementIndex) filesWithKeys() map[string]bool {
 	files := map[string]bool{}
 	for i, line := range idx.lines {

@@ -10,21 +10,21 @@ import (
 	"strings"
 )
 
-// Permissions say what a user may do. Combine them with |. Every page needs View.
+// Permissions is the set of actions that a user may perform. Combine values with |. Every page requires View.
 type Permissions uint8
 
-// The permissions.
+// Permissions that can be granted to a [User].
 const (
 	View        Permissions = 1 << iota // see keys, states, reasons and histories
 	ViewResults                         // see stored results, which may hold personal data
-	Decide                              // resolve operations, and scan the table for a hash
-	Redrive                             // receive dead letters and send them back
+	Decide                              // resolve operations and scan the table for a key hash
+	Redrive                             // receive dead letters and send them back to their queue
 	ViewBodies                          // see dead letters' bodies and attributes, which may hold personal data
 )
 
-// A User is who sent a request.
+// A User identifies the sender of a request.
 type User struct {
-	// Name goes into the audit trail, and must differ between users. A user without a name can only View.
+	// Name is recorded in the audit trail and must be unique to the user. A user without a name is limited to View.
 	Name        string
 	Permissions Permissions
 }
@@ -51,7 +51,7 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			"restart the console to sign in another browser.", http.StatusUnauthorized)
 	case c.session != nil && r.URL.Query().Has("token"):
 		redirect(w, "./")
-	case r.URL.Path == "": // Relative links need the slash after the prefix.
+	case r.URL.Path == "": // Relative links work only if the prefix is followed by a slash.
 		prefix, _, _ := strings.Cut(r.RequestURI, "?")
 		if strings.HasSuffix(prefix, "/") {
 			http.Error(w, "Give http.StripPrefix the prefix without its last slash.", http.StatusInternalServerError)
@@ -63,8 +63,8 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// isAllowedHost stops DNS rebinding, in which a foreign site points its own name at the console and passes
-// as same-origin.
+// isAllowedHost reports whether the console serves the given host name. The check prevents DNS rebinding, in which a
+// malicious site points its own domain at the console so that its requests count as same-origin.
 func (c *Console) isAllowedHost(name string) bool {
 	if len(c.cfg.Hosts) == 0 {
 		return isLoopback(name)
@@ -76,7 +76,7 @@ func hostName(hostPort string) string { return strings.ToLower((&url.URL{Host: h
 
 func isLoopback(name string) bool { return name == "localhost" || net.ParseIP(name).IsLoopback() }
 
-// authenticate returns the user with the permissions that they can use on this console.
+// authenticate returns the request's user, limited to the permissions that they can use on this console.
 func (c *Console) authenticate(r *http.Request) (User, error) {
 	if c.cfg.Authenticate == nil {
 		// Any program can send "Host: localhost", so the peer must be local too, and must not be a proxy.
@@ -88,12 +88,13 @@ func (c *Console) authenticate(r *http.Request) (User, error) {
 	}
 	u, err := c.cfg.Authenticate(r)
 	if u.Name == "" || c.client.AuditSink == nil {
-		u.Permissions &= View // The other permissions need an audit entry.
+		u.Permissions &= View // The other permissions require an audit entry that names the user.
 	}
 	return u, err
 }
 
-// redirect keeps the location relative. [http.Redirect] would resolve it against the path without its prefix.
+// redirect redirects to a relative location. It avoids [http.Redirect], which would resolve the location against a
+// request path whose mount prefix has been stripped.
 func redirect(w http.ResponseWriter, location string) {
 	w.Header().Set("Location", location)
 	w.WriteHeader(http.StatusSeeOther)

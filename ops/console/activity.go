@@ -13,31 +13,32 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
-// This file builds the Activity page: a chart and a table of how recent attempts have ended. It reads the audit trail,
-// so it needs no scan of the records. Unless workers set audit.Config.IncludeDetails, the trail has only keys' hashes.
+// This file builds the Activity page, which shows the outcomes of recent attempts as a chart and a table. The data
+// comes from the audit trail, so no table scan is needed. The trail contains key hashes instead of keys unless the
+// workers set audit.Config.IncludeDetails.
 
 const (
 	maxActivityEntries      = 2000            // bounds the cost of a read
-	activityTimeout         = 3 * time.Second // A slow trail must not delay the overview for long.
+	activityTimeout         = 3 * time.Second // limits how long a slow audit trail can delay the overview
 	maxOverviewActivityRows = 6
 	maxActivityRows         = 50
 )
 
-// A recentOutcomesCache shares one read of the newest outcomes among all browser tabs.
+// A recentOutcomesCache caches the most recent outcomes so that all browser tabs share one read of the audit trail.
 type recentOutcomesCache struct {
 	mu   sync.Mutex
 	last recentOutcomesSnapshot
 }
 
-// A recentOutcomesSnapshot is never changed afterwards.
+// A recentOutcomesSnapshot is the immutable result of reading recent outcomes from the audit trail.
 type recentOutcomesSnapshot struct {
 	At              time.Time
 	Err             error
 	TruncatedBefore time.Time     // Earlier outcomes were not read. Zero means that the whole day was read.
-	entries         []audit.Entry // only those in the scope, the oldest first
+	entries         []audit.Entry // entries within Config.Scope, oldest first
 }
 
-// loadRecentOutcomes returns the cached snapshot, and first reloads it if it is older than the time fresh.
+// loadRecentOutcomes returns the cached snapshot, reloading it first if its timestamp is earlier than fresh.
 func (c *Console) loadRecentOutcomes(ctx context.Context, fresh time.Time) recentOutcomesSnapshot {
 	c.activity.mu.Lock()
 	defer c.activity.mu.Unlock()
@@ -63,13 +64,13 @@ type activityPage struct {
 	recentOutcomesSnapshot
 	HasAuditReader bool
 	Chart          *throughputChart
-	State, Query   string // what the rows are filtered by
+	State, Query   string // filters applied to Rows
 	Rows           []activityRow
 	OmittedRows    int
-	OnlyHashes     bool // The workers write no details.
+	OnlyHashes     bool // No entry has a key, because the workers do not set IncludeDetails.
 }
 
-// An activityRow is an operation's last outcome. Earlier outcomes fill in its key and labels.
+// An activityRow shows an operation's latest outcome. A missing key or labels are filled in from earlier outcomes.
 type activityRow struct {
 	audit.Entry
 	Badge         badge
@@ -96,7 +97,7 @@ func (c *Console) fillActivityPage(p *activityPage, r recentOutcomesSnapshot, li
 	p.OmittedRows = max(0, len(rows)-limit)
 }
 
-// activityRows returns one row for each operation, the newest first.
+// activityRows returns one row per operation, newest first.
 func (c *Console) activityRows(entries []audit.Entry) (rows []activityRow) {
 	places := map[string]int{}
 	for _, e := range slices.Backward(entries) {
@@ -136,18 +137,18 @@ const (
 	chartBars      = 48
 	barSVGWidth    = 10 // the width of a bar in the SVG
 	chartTicks     = 4
-	outcomeKinds   = 8                // the most that outcomeTotalsFor returns
-	maxBarInterval = 30 * time.Minute // so the chart covers a day at most
+	outcomeKinds   = 8                // maximum number of totals that outcomeTotalsFor returns
+	maxBarInterval = 30 * time.Minute // limits the chart to one day
 )
 
-// A throughputChart shows outcomes over time. Its SVG is 100 units high, and has 10 units for each bar.
+// A throughputChart shows outcomes over time. Its SVG is 100 units high, and each bar is 10 units wide.
 type throughputChart struct {
 	Totals      []outcomeTotal
 	Bars        []stackedBar
 	Ticks       []string
-	BarInterval time.Duration // of a bar
-	MaxCount    int           // outcomes in the highest bar
-	UnreadWidth float64       // the width of the part that was not read
+	BarInterval time.Duration // time span covered by each bar
+	MaxCount    int           // number of outcomes in the tallest bar
+	UnreadWidth float64       // SVG width of the period whose outcomes were not read
 }
 
 type outcomeTotal struct {
@@ -167,12 +168,13 @@ type barSegment struct {
 	Y, Height float64
 }
 
-// chartStart keeps bars on round times, so that they do not change from one refresh to the next.
+// chartStart returns the start time of the first bar. Bars are aligned to multiples of width so that they do not shift
+// between refreshes.
 func chartStart(now time.Time, width time.Duration) time.Time {
 	return now.Truncate(width).Add(-(chartBars - 1) * width)
 }
 
-// chartBucketDuration returns the narrowest bar with which the chart reaches back to oldest.
+// chartBucketDuration returns the shortest bar interval that lets the chart cover the period from oldest to now.
 func chartBucketDuration(now, oldest time.Time) time.Duration {
 	const s, m = time.Second, time.Minute
 	for _, width := range []time.Duration{s, 5 * s, 15 * s, m, 5 * m, 15 * m} {
@@ -183,7 +185,7 @@ func chartBucketDuration(now, oldest time.Time) time.Duration {
 	return maxBarInterval
 }
 
-// outcomeTotalsFor returns the totals that the chart shows, not yet counted.
+// outcomeTotalsFor returns a zero total for each kind of outcome that the chart shows.
 func outcomeTotalsFor(entries []audit.Entry) (totals []outcomeTotal) {
 	add := func(s dedupe.State, description string) {
 		totals = append(totals, outcomeTotal{badge: legendBadge(s), State: string(s), Description: description})
@@ -204,11 +206,12 @@ func outcomeTotalsFor(entries []audit.Entry) (totals []outcomeTotal) {
 	return totals
 }
 
-// legendBadge gives each state its own color, because a bar has no words to tell two states of one tone apart.
+// legendBadge returns a badge with a color unique to the state. Bar segments have no labels, so states that normally
+// share a tone would otherwise be indistinguishable.
 func legendBadge(s dedupe.State) badge {
 	b := stateBadge(s)
 	if s == dedupe.StateDeclined || s == dedupe.StateExhausted || s == dedupe.StatePartial {
-		b.Tone = string(s) // a class of activity.css
+		b.Tone = string(s) // a CSS class defined in activity.css
 	}
 	return b
 }
@@ -251,7 +254,8 @@ func newThroughputChart(r recentOutcomesSnapshot) *throughputChart {
 	return t
 }
 
-// buildBar keeps a single failure visible among thousands of completions.
+// buildBar builds one stacked bar. Segments have a minimum height so that a single failure remains visible among
+// thousands of completions.
 func (t *throughputChart) buildBar(x int, title string, counts [outcomeKinds]int) stackedBar {
 	const minHeight = 2
 	c, top := stackedBar{X: x, Title: title}, 100.0

@@ -4,8 +4,9 @@ import "sync"
 
 const maxCacheEntries = 1000
 
-// boundedCache is a map that forgets its oldest entries beyond maxCacheEntries. The console keeps recent records,
-// reports and proposals in such maps between requests, and must not grow as it runs. It is safe for concurrent use.
+// boundedCache is a map that evicts its oldest entry when it exceeds maxCacheEntries. The console uses it to keep
+// recent records, reports and proposals between requests without unbounded memory growth. It is safe for concurrent
+// use.
 type boundedCache[V any] struct {
 	mu     sync.Mutex
 	values map[string]V
@@ -35,7 +36,7 @@ func (c *boundedCache[V]) get(id string) (V, bool) {
 	return value, ok
 }
 
-// all returns the values, the oldest first.
+// all returns the cached values, oldest first.
 func (c *boundedCache[V]) all() (values []V) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

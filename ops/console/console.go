@@ -23,44 +23,47 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Config holds the settings of a [Console]. With only Client set, it is read-only and serves only this machine.
+// Config configures a [Console]. If only Client is set, the console is read-only and serves only localhost.
 type Config struct {
-	// Client gives access to records, the audit trail and queues. Without its AuditSink, users can only View. Required.
+	// Client provides access to records, the audit trail and queues. If its AuditSink is nil, users are limited to the
+	// View permission. Required.
 	Client *admin.Client
-	// Scope limits the console to one tenant, one operation or both. Set it for users who may not see the others.
+	// Scope limits the console to one tenant, one operation or both. Set it if the console's users must not see other
+	// tenants or operations.
 	//
 	// The default is all records.
 	Scope admin.Scope
-	// Authenticate connects the console to your sign-in: it returns the name and permissions of a request's sender.
-	// Always set it behind a proxy, whose requests can look local.
+	// Authenticate connects the console to your authentication system. It returns the name and permissions of the user
+	// who sent a request. Always set it if the console is behind a proxy, because proxied requests can appear local.
 	//
-	// It is called concurrently. An error is logged, and the request gets a 401.
+	// It is called concurrently. If it returns an error, the console logs the error and responds with 401.
 	//
-	// By default this machine's users may View.
+	// By default local users have the View permission.
 	Authenticate func(*http.Request) (User, error)
-	// Hosts are the names that browsers reach the console by, on any port. Other names are rejected with 421. Set it,
-	// together with Authenticate, to serve other machines.
+	// Hosts lists the host names that browsers use to reach the console, on any port. Requests for other hosts are
+	// rejected with 421. To serve remote users, set both Hosts and Authenticate.
 	//
 	// The default is localhost and loopback addresses.
 	Hosts []string
-	// RequireApproval keeps one user's mistake from paying twice. Each decision or redrive that can pay again, and each
-	// completion by hand, becomes a proposal. Another user with the Decide permission must approve it within an hour.
-	// It needs Authenticate.
+	// RequireApproval prevents one user's mistake from causing a duplicate payment. Every manual completion, and every
+	// decision or redrive that could repeat a payment, becomes a proposal that another user with the Decide permission
+	// must approve within an hour. It requires Authenticate.
 	//
 	// The default is false.
 	RequireApproval bool
-	// Links returns links for an operation's page: to the provider, logs or a trace. It is called concurrently.
-	// Everybody who may see the page sees them, so keep the result and the steps' ids out of them.
+	// Links returns the links to show on an operation's page, for example to the provider, logs or a trace. It is
+	// called concurrently. Anyone who can view the page sees the links, so do not include the stored result or the
+	// steps' provider IDs in them.
 	//
 	// The default is none.
 	Links func(store.Record) []Link
-	// Logger gets the errors of failed requests.
+	// Logger logs errors from failed requests.
 	//
 	// The default is [slog.Default].
 	Logger *slog.Logger
 }
 
-// A Link leads from an operation's page to another system.
+// A Link points from an operation's page to an external system.
 type Link struct{ Text, URL string }
 
 func (cfg Config) validate() error {
@@ -105,10 +108,10 @@ func (cfg Config) routingOf(queue string) triage.OperationRouting {
 // that works under any prefix. It is safe for concurrent use.
 //
 // Invariants:
-//   - Host, origin, user and permission are checked before a request reads anything but the assets.
+//   - The host, origin, user and permissions are checked before a request can read anything other than static assets.
 //   - A GET never scans the table, receives a message, or writes a record or an audit entry.
-//   - A form names each record with the revision that the user saw, so it cannot act on one that has changed.
-//   - A restart forgets proposals, reports and which dead letters are held. It loses no message and no decision.
+//   - A form includes the revision of each record that the user saw, so it cannot act on a record that has changed.
+//   - A restart discards proposals, reports and the list of held dead letters, but never loses a message or a decision.
 type Console struct {
 	cfg       Config
 	client    triage.Client
@@ -120,17 +123,17 @@ type Console struct {
 	watcher    backlogPoller
 	activity   recentOutcomesCache
 	scanner    keyHashScanner
-	dlqBatches map[string]*receivedDLQBatch // by the queue's name
-	keysByHash boundedCache[dedupe.Key]     // by hash, because audit entries have only the hash
+	dlqBatches map[string]*receivedDLQBatch // keyed by queue name
+	keysByHash boundedCache[dedupe.Key]     // maps the hashes in audit entries back to keys
 	reports    boundedCache[actionReport]
-	proposals  boundedCache[approvalProposal] // by the key's hash, or by a dead letter's proposalID
+	proposals  boundedCache[approvalProposal] // indexed by key hash or by a dead letter's proposalID
 
-	decideMu sync.Mutex   // If two operators decide at once, the loser waits here, to be told who was faster.
-	closeMu  sync.RWMutex // Requests share this lock, so that Close can wait for them.
+	decideMu sync.Mutex   // serializes decisions, so that an operator who loses a race can be told who won
+	closeMu  sync.RWMutex // read-locked by each request, so that Close can wait for requests to finish
 	closed   bool
 }
 
-// New builds a console. It makes no calls. The error names every wrong setting.
+// New creates a console without making any network calls. If cfg is invalid, the error lists every invalid setting.
 func New(cfg Config) (*Console, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("console: %w", err)
@@ -152,7 +155,7 @@ func New(cfg Config) (*Console, error) {
 		c.dlqBatches[name] = &receivedDLQBatch{queue: name, routing: routing}
 		shared := cfg.Scope.Tenant != "" || cfg.Scope.Operation != "" && len(routing.Operations) > 1
 		// A queue's message counts include tenants and operations outside the Scope, so hide them from remote users.
-		// Without Hosts the console serves this machine, whose user can ask the broker anyway.
+		// Without Hosts, the console serves only a local user, who can query the broker directly anyway.
 		c.watcher.queues = append(c.watcher.queues, watchedQueue{name: name, hideCounts: shared && len(cfg.Hosts) > 0})
 	}
 	c.mux.HandleFunc("GET /assets/{file}", serveAsset)
@@ -162,8 +165,8 @@ func New(cfg Config) (*Console, error) {
 	return c, nil
 }
 
-// Close waits for requests in progress, stops a running scan and releases all held dead letters. ctx limits only the
-// release. Later requests are rejected with 503.
+// Close waits for in-flight requests, stops any running scan and releases all held dead letters. ctx applies only to
+// releasing the dead letters. After Close, requests are rejected with 503.
 func (c *Console) Close(ctx context.Context) error {
 	c.closeMu.Lock()
 	defer c.closeMu.Unlock()
@@ -178,10 +181,10 @@ func (c *Console) Close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// Serve runs a console for the user of this machine until ctx ends. addr must be a loopback address, such as
-// "127.0.0.1:0". Serve passes ready the URL to open, which signs in one browser and then stops working.
+// Serve runs a console for the local user until ctx is done. addr must be a loopback address, such as "127.0.0.1:0".
+// Once it is listening, Serve calls ready with a single-use URL that signs in the first browser to open it.
 //
-// To serve other users, mount [New] behind your own sign-in.
+// To serve other users, mount the handler returned by [New] behind your own authentication.
 func Serve(ctx context.Context, addr string, cfg Config, ready func(url string)) error {
 	if !isLoopback(hostName(addr)) {
 		return fmt.Errorf("console: %q is not a loopback address: use 127.0.0.1:PORT, and reach it with ssh -L", addr)
@@ -205,22 +208,24 @@ func Serve(ctx context.Context, addr string, cfg Config, ready func(url string))
 	case err = <-failed:
 	case <-ctx.Done():
 	}
-	// Close waits for decisions in progress. Shutdown would also wait for a browser's spare connections.
+	// c.Close waits for in-flight decisions. Avoid server.Shutdown, which would also wait for connections that a
+	// browser has opened but not used.
 	return errors.Join(err, c.Close(context.WithoutCancel(ctx)), server.Close())
 }
 
 const sessionCookie = "claimonce-session"
 
-// A localLoginSession keeps out the machine's other users, who can reach a loopback port too.
+// A localLoginSession restricts the console to one browser, because any user on the machine can reach a loopback port.
 type localLoginSession struct {
-	// Browsers send a cookie to every port of its host (RFC 6265, section 8.5). A random path keeps ours from other
-	// local servers, and lets two consoles run side by side.
+	// Browsers send a cookie to every port on its host (RFC 6265, section 8.5). Scoping ours to a random path hides it
+	// from other local servers and lets two consoles run side by side.
 	pathPrefix    string
 	token, cookie string
 	tokenUsed     atomic.Bool
 }
 
-// authenticate accepts the session's cookie, or exchanges the unused token for it.
+// authenticate reports whether the request has the session cookie or the unused one-time token. It exchanges the token
+// for the cookie.
 func (s *localLoginSession) authenticate(w http.ResponseWriter, r *http.Request) bool {
 	if cookie, err := r.Cookie(sessionCookie); err == nil && constantTimeEqual(cookie.Value, s.cookie) {
 		return true

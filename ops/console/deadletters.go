@@ -17,15 +17,15 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file builds the pages that list dead letters and show one of them. They use the messages that an operator has
-// already received from the dead-letter queue. The console holds those for a limited time, and then releases them back
-// to that queue: see dlqbatch.go.
+// This file builds the dead-letter list and detail pages. They show messages that an operator has already received from
+// the dead-letter queue. The console holds those messages for a limited time and then releases them back to that queue;
+// see dlqbatch.go.
 //
-// A body is untrusted and may hold personal data, so viewing it is audited, and its text is truncated and escaped.
+// A message body is untrusted and may contain personal data, so it is truncated and escaped, and viewing it is audited.
 
 type deadLetterListPage struct {
 	At         time.Time
-	EmptyQueue string // the queue that gave no dead letter at the last poll
+	EmptyQueue string // the queue whose last poll returned no dead letters
 	Queues     []dlqView
 }
 
@@ -52,7 +52,7 @@ func (c *Console) showDeadLetters(ctx context.Context, req authorizedRequest) (p
 			q.UnreadNotice = dlq.unreadNotice
 		}
 		for _, l := range dlq.deadLetters {
-			l.Proposal = c.pendingRedriveProposal(l) // a redrive that waits for a second operator's approval
+			l.Proposal = c.pendingRedriveProposal(l) // a redrive awaiting a second operator's approval
 			q.ByReason[l.DeadLetterReason()] = append(q.ByReason[l.DeadLetterReason()], l)
 		}
 		dlq.mu.Unlock()
@@ -64,12 +64,12 @@ func (c *Console) showDeadLetters(ctx context.Context, req authorizedRequest) (p
 type deadLetterDetailPage struct {
 	deadLetter
 	Queue         string
-	Status        badge           // of its record, if it has one
+	Status        badge           // status of the operation's record, if there is one
 	ContentHidden bool            // The dead letter may belong to a tenant or operation outside Config.Scope.
 	Content       *messageContent // set only if the operator asked for it
 }
 
-// buildDeadLetterPage describes the dead letter that the form names. It makes no call.
+// buildDeadLetterPage builds the detail page for the dead letter selected in the form. It makes no network calls.
 func (c *Console) buildDeadLetterPage(req authorizedRequest, dlq *receivedDLQBatch) (deadLetterDetailPage, error) {
 	i := slices.IndexFunc(dlq.deadLetters, func(l deadLetter) bool { return l.RowID == req.form.Get("item") })
 	if i < 0 {
@@ -82,10 +82,10 @@ func (c *Console) buildDeadLetterPage(req authorizedRequest, dlq *receivedDLQBat
 	if l.Record.State != store.StateAbsent {
 		p.Status = c.statusBadge(l.Record)
 	}
-	// A console that is limited to one tenant or operation (its scope) must not show the bodies of others. A forged
-	// attribute, or a key that two tenants both use, can make a stranger's dead letter seem to be in scope. So it needs
-	// OwnerVerified: proof that the record's own worker wrote it. A console on localhost (no Hosts) that is limited
-	// only by operation needs no proof, because its user has chosen the queue.
+	// A console that is scoped to one tenant or operation must not show message bodies from outside that scope. A
+	// forged attribute, or a key that two tenants both use, can make someone else's dead letter appear to be in scope.
+	// Showing the body therefore requires OwnerVerified, which proves that the record's own worker wrote the dead
+	// letter. A local console (no Hosts) that is scoped only by operation is exempt, because its user chose the queue.
 	scope := c.cfg.Scope
 	p.ContentHidden = !l.OwnerVerified && (scope.Tenant != "" || scope.Operation != "" && len(c.cfg.Hosts) > 0)
 	return p, nil
@@ -112,7 +112,7 @@ func (c *Console) showMessageBody(
 	if p.ContentHidden {
 		return pageResponse{}, httpStatusError{http.StatusForbidden, "This dead letter may belong to somebody else."}
 	}
-	by := triage.Actor{Name: req.Name, Reason: "message " + p.Message.ID} // Without a key, it has no other name.
+	by := triage.Actor{Name: req.Name, Reason: "message " + p.Message.ID} // The message may have no key, so log its ID.
 	if err := c.client.WriteIntentAuditEntry(ctx, by, eventViewBody, p.Record); err != nil {
 		return pageResponse{}, err
 	}
@@ -120,29 +120,29 @@ func (c *Console) showMessageBody(
 	return p.toPage(), nil
 }
 
-// A producer chooses a message's content, so a page shows only this much of it.
+// Message content is controlled by the producer, so these limits cap how much of it a page displays.
 const (
-	maxBodyBytes      = 64 << 10 // bytes
-	maxAttributeBytes = 1 << 10  // bytes of a name or a value
+	maxBodyBytes      = 64 << 10
+	maxAttributeBytes = 1 << 10 // applies separately to each name and value
 	maxAttributes     = 50
 )
 
-// messageContent is the body and the attributes of a message, fit for a page.
+// messageContent holds a message's body and attributes, prepared for display.
 type messageContent struct {
 	Body              bytesPreview
 	Attributes        [][2]bytesPreview // names and values
-	OmittedAttributes int               // attributes that are not shown
+	OmittedAttributes int               // number of attributes not shown
 }
 
-// A bytesPreview is the beginning of some bytes, as text or as a hex dump.
+// A bytesPreview is the start of a byte slice, rendered as text or as a hex dump.
 type bytesPreview struct {
 	Text         string
 	Binary       bool
-	OmittedBytes int // bytes that are not shown
+	OmittedBytes int // number of bytes not shown
 }
 
-// messageContentOf prepares a dead letter for display. It hides the owner hash, the secret that proves that a worker
-// wrote the dead letter, because a viewer could forge one with it.
+// messageContentOf prepares a dead letter for display. It redacts the owner hash, a secret that proves a worker wrote
+// the dead letter, because a viewer could use the hash to forge dead letters.
 func messageContentOf(l triage.DeadLetter) *messageContent {
 	m := l.Message
 	c := &messageContent{OmittedAttributes: max(0, len(m.Attributes)-maxAttributes)}
@@ -155,7 +155,8 @@ func messageContentOf(l triage.DeadLetter) *messageContent {
 	return c
 }
 
-// indentJSON lays out small JSON. Deep nesting would multiply its size.
+// indentJSON pretty-prints a small JSON body and returns any other body unchanged. It limits the number of brackets
+// because indenting deeply nested JSON would multiply its size.
 func indentJSON(body []byte) []byte {
 	const maxBytes, maxBrackets = maxBodyBytes / 4, 200
 	brackets := bytes.Count(body, []byte("[")) + bytes.Count(body, []byte("{"))
@@ -169,7 +170,8 @@ func indentJSON(body []byte) []byte {
 	return out.Bytes()
 }
 
-// escapeBidi spells out the characters that reverse text. A key, an error or a result can bring them to any page.
+// escapeBidi escapes Unicode bidirectional control characters, which can reorder the displayed text. They can appear on
+// any page as part of a key, an error or a result.
 func escapeBidi(page string) string {
 	for _, r := range "\u061c\u200e\u200f\u202a\u202b\u202c\u202d\u202e\u2066\u2067\u2068\u2069" {
 		page = strings.ReplaceAll(page, string(r), fmt.Sprintf(`\u%04x`, r))
@@ -177,8 +179,8 @@ func escapeBidi(page string) string {
 	return page
 }
 
-// escapeInvisible spells out the invisible characters and line breaks of a label,
-// so that two different names never look alike.
+// escapeInvisible escapes invisible characters and line breaks in a label, so that they cannot make two different names
+// look identical.
 func escapeInvisible(label string) string {
 	var text strings.Builder
 	for _, r := range label {
@@ -191,11 +193,12 @@ func escapeInvisible(label string) string {
 	return text.String()
 }
 
-// bytesPreviewOf spells out invisible characters, which could reorder or hide the digits of an account.
+// bytesPreviewOf renders the start of data for display. It escapes invisible characters, which could otherwise reorder
+// or hide the digits of an account number.
 func bytesPreviewOf(data []byte, limit int) bytesPreview {
 	isSpace := func(r rune) bool { return r == '\n' || r == '\r' || r == '\t' }
 	if !utf8.Valid(data) || bytes.ContainsFunc(data, func(r rune) bool { return r < ' ' && !isSpace(r) }) {
-		n := min(len(data), limit/4) // A dump is about five times as long.
+		n := min(len(data), limit/4) // A hex dump is about five times the size of its input.
 		return bytesPreview{hex.Dump(data[:n]), true, len(data) - n}
 	}
 	var text strings.Builder

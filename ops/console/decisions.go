@@ -15,12 +15,12 @@ const (
 	maxDecisionDays = 30
 )
 
-// A decisionsPage lists what operators have done in the last days, such as resolving an operation or redriving a dead
-// letter. It comes from the audit trail.
+// A decisionsPage lists recent operator actions from the audit trail, such as resolving an operation or redriving a
+// dead letter.
 type decisionsPage struct {
 	HasAuditReader      bool
 	Days, OmittedEvents int
-	Events              []timelineEvent // the newest first
+	Events              []timelineEvent // newest first
 }
 
 func (c *Console) showDecisions(ctx context.Context, req authorizedRequest) (pageResponse, error) {

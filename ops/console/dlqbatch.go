@@ -16,50 +16,50 @@ import (
 
 const (
 	maxDeadLetters = 50
-	maxReasonBytes = 64 // bytes
+	maxReasonBytes = 64
 	maxHoldTime    = 15 * time.Minute
 )
 
-// A receivedDLQBatch holds the dead letters that somebody has received from one queue.
-// SQS cannot show a message without delivering it, so the console holds the messages while an operator looks at them.
-// Each is then redriven, or released to stay in the dead-letter queue. All operators see the same batch.
+// A receivedDLQBatch holds the dead letters that an operator has received from one queue. SQS has no way to peek at a
+// message without receiving it, so the console holds the messages while the operator reviews them. Each one is then
+// either redriven or released back to the dead-letter queue. All operators see the same batch.
 //
 // Invariants:
 //   - mu guards all fields below it. It is held during a redrive, so two operators cannot send the same dead letter.
-//   - While batch is set, releaseTimer runs, and releases the dead letters at heldUntil.
-//     So a closed tab holds none for long.
+//   - While batch is non-nil, releaseTimer is set to release the dead letters at heldUntil, so they are not held
+//     indefinitely if the operator closes the tab.
 type receivedDLQBatch struct {
-	queue   string // its name in Client.Queues
+	queue   string // the queue's name in Client.Queues
 	routing triage.OperationRouting
 
 	mu           sync.Mutex
 	batch        *triage.DeadLetterBatch // nil if nothing is held
-	deadLetters  []deadLetter            // those not yet redriven, in the batch's order
+	deadLetters  []deadLetter            // dead letters not yet redriven, in batch order
 	heldBy       string
 	heldUntil    time.Time
 	releaseTimer *time.Timer
-	unreadNotice string // what the last poll has missed, or ""
+	unreadNotice string // notice about dead letters that the last poll did not read, or ""
 }
 
 type deadLetter struct {
 	triage.DeadLetter
-	RowID    string            // random, so that an old form cannot name a dead letter of a later poll
-	Proposal *approvalProposal // set only for a page
+	RowID    string            // random, so that a stale form cannot select a dead letter from a later poll
+	Proposal *approvalProposal // set only when rendering a page
 }
 
-// CanRedrive reports whether the operator may select the dead letter.
-// That includes one that the worker rejected as invalid, because the worker may have been fixed since.
+// CanRedrive reports whether the operator may select the dead letter for a redrive. Messages that the worker rejected
+// as invalid are eligible, because the worker may have been fixed since.
 func (l deadLetter) CanRedrive() bool {
 	return l.ShouldRedrive(triage.RedriveOptions{IncludeInvalid: true})
 }
 
-// IsSafeToRedrive reports whether a redrive helps and cannot pay again.
+// IsSafeToRedrive reports whether redriving the dead letter is useful and cannot cause a duplicate payment.
 func (l deadLetter) IsSafeToRedrive() bool {
 	return l.ShouldRedrive(triage.RedriveOptions{}) && !l.CanPayAgain
 }
 
-// DeadLetterReason is the reason's code, as logs and the command line spell it.
-// A producer can forge it, so it is cut short.
+// DeadLetterReason returns the reason code as it appears in logs and on the command line. The code is truncated because
+// a producer can forge it.
 func (l deadLetter) DeadLetterReason() string {
 	if l.WasMovedBySQS() {
 		return "Moved by SQS"
@@ -70,7 +70,7 @@ func (l deadLetter) DeadLetterReason() string {
 	return cmp.Or(bytesPreviewOf([]byte(l.Message.DeadLetterReason), maxReasonBytes).Text, "Moved by the broker")
 }
 
-// MovedBySQSAdvice is "" unless SQS has moved the dead letter.
+// MovedBySQSAdvice returns advice for a message that SQS itself moved to the dead-letter queue, and "" for any other.
 func (l deadLetter) MovedBySQSAdvice() string {
 	if l.WasMovedBySQS() {
 		return triage.MovedBySQSAdvice
@@ -78,7 +78,7 @@ func (l deadLetter) MovedBySQSAdvice() string {
 	return ""
 }
 
-// withDLQBatch locks the batch that the form names.
+// withDLQBatch wraps handle so that it runs while holding the lock on the requested queue's batch.
 func (c *Console) withDLQBatch(
 	handle func(context.Context, authorizedRequest, *receivedDLQBatch) (pageResponse, error),
 ) func(context.Context, authorizedRequest) (pageResponse, error) {
@@ -118,7 +118,8 @@ func (c *Console) receiveDeadLetters(
 	return pageResponse{redirectTo: "deadletters#queue-" + name}, err
 }
 
-// fillDLQBatch replaces the batch's dead letters. With ids, it takes only the dead letters of those records.
+// fillDLQBatch releases the held dead letters and receives a new batch. If ids are given, it includes only the dead
+// letters for those records.
 func (c *Console) fillDLQBatch(ctx context.Context, req authorizedRequest, dlq *receivedDLQBatch, ids ...string) error {
 	if err := dlq.release(ctx); err != nil {
 		return err
@@ -126,8 +127,9 @@ func (c *Console) fillDLQBatch(ctx context.Context, req authorizedRequest, dlq *
 	filter := triage.DeadLetterFilter{
 		Routing: dlq.routing, Scope: triage.Scope(c.cfg.Scope), Limit: maxDeadLetters, Keys: ids,
 	}
-	// A console that is limited to one operation hides dead letters that name none, because they may be another's. That
-	// is pointless without Config.Hosts: it then serves only localhost, whose user can read the queue anyway.
+	// A console that is scoped to one operation hides dead letters without an operation name, because they may belong
+	// to a different operation. That is unnecessary without Config.Hosts, since the console then serves only a local
+	// user, who can read the queue anyway.
 	filter.OnlyKnownOperations = c.cfg.Scope.Operation != "" && len(c.cfg.Hosts) > 0
 	redriver, err := c.cfg.Client.Queues[dlq.queue].OpenRedriver(ctx)
 	if err != nil {
@@ -177,14 +179,14 @@ func (c *Console) releaseDeadLetters(
 	return pageResponse{redirectTo: "deadletters"}, dlq.release(ctx)
 }
 
-// releaseDLQBatch only logs a failure, because no request waits for it.
+// releaseDLQBatch releases the batch and logs any error, because there is no request to return the error to.
 func (c *Console) releaseDLQBatch(ctx context.Context, dlq *receivedDLQBatch) {
 	if err := dlq.release(ctx); err != nil {
 		c.cfg.Logger.ErrorContext(ctx, "console: the dead-letter queue did not close cleanly", "err", err)
 	}
 }
 
-// release needs the lock.
+// release returns the held messages to the dead-letter queue. The caller must hold dlq.mu.
 func (dlq *receivedDLQBatch) release(ctx context.Context) error {
 	batch := dlq.batch
 	if batch == nil {

@@ -20,19 +20,20 @@ import (
 )
 
 const (
-	readTimeout  = 8 * time.Second // less than the page's JavaScript waits for a refresh
+	readTimeout  = 8 * time.Second // shorter than the refresh timeout in console.js
 	writeTimeout = 2 * time.Minute
-	maxFormBytes = 1 << 20 // bytes
+	maxFormBytes = 1 << 20
 )
 
-// An endpoint is a URL of the console, with the permission that it needs.
+// An endpoint is a console route and the permissions that it requires.
 type endpoint struct {
 	pattern     string
 	permissions Permissions
 	handle      func(context.Context, authorizedRequest) (pageResponse, error)
 }
 
-// endpoints is the only place that grants access. All paths have one segment, so relative links work on every page.
+// endpoints lists the routes, and is the only place that defines their required permissions. Every path has a single
+// segment so that the same relative links work on every page.
 func (c *Console) endpoints() []endpoint {
 	return []endpoint{
 		{"GET /{$}", View, c.showOverview},
@@ -49,7 +50,7 @@ func (c *Console) endpoints() []endpoint {
 		{"POST /result", ViewResults, c.showResult},
 		{"POST /body", ViewBodies, c.withDLQBatch(c.showMessageBody)},
 		{"GET /preview-decide", Decide, c.previewDecision},
-		{"POST /preview-decide", Decide, c.previewDecision}, // A hundred keys do not fit into a URL.
+		{"POST /preview-decide", Decide, c.previewDecision}, // A hundred selected keys would not fit in a URL.
 		{"POST /decide", Decide, c.submitDecision},
 		{"POST /approve", Decide, c.approveProposal},
 		{"POST /reject", Decide, c.rejectProposal},
@@ -73,7 +74,7 @@ func (req authorizedRequest) formValue(name string) string {
 	return strings.TrimSpace(req.form.Get(name))
 }
 
-// A httpStatusError is a client error, with a message for the user.
+// An httpStatusError is an error with an HTTP status code and a message to show to the user.
 type httpStatusError struct {
 	status int
 	text   string
@@ -120,7 +121,7 @@ func (c *Console) runEndpoint(r *http.Request, e endpoint, req authorizedRequest
 	if r.Method == http.MethodPost {
 		timeout = writeTimeout
 	}
-	// A closed tab must not cut off a decision, or a poll that other tabs share.
+	// Closing a tab must not cancel a decision in progress or a poll that other tabs share.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), timeout)
 	defer cancel()
 	return e.handle(ctx, req)
@@ -150,10 +151,10 @@ type pageResponse struct {
 	status   int // default 200
 
 	redirectTo string
-	theme      string // a theme to remember
+	theme      string // if set, saved in the theme cookie
 }
 
-// A layoutData is what templates see.
+// layoutData is the data passed to every page template.
 type layoutData struct {
 	pageResponse
 	Tab, Theme, CurrentURL, UserName string
@@ -166,8 +167,8 @@ type layoutData struct {
 
 const themeCookie = "claimonce-theme"
 
-// serveAsset needs no sign-in. A name with an escaped slash, such as "..%2Fpages", matches the route too. So the name
-// is checked, to keep the request inside the assets folder.
+// serveAsset serves a static asset without authentication. The route also matches names with an escaped slash, such as
+// "..%2Fpages", so the name is validated to keep the request inside the assets directory.
 func serveAsset(w http.ResponseWriter, r *http.Request) {
 	name := "assets/" + r.PathValue("file")
 	if _, err := fs.Stat(embeddedFiles, name); err != nil { // Stat rejects "." and ".." in a name.
@@ -221,13 +222,14 @@ func (c *Console) render(w http.ResponseWriter, r *http.Request, user User, p pa
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(cmp.Or(p.status, http.StatusOK))
-	_, _ = io.WriteString(w, escapeBidi(body.String())) // An error means that the browser has gone.
+	_, _ = io.WriteString(w, escapeBidi(body.String())) // An error only means that the browser disconnected.
 }
 
 func setTheme(_ context.Context, req authorizedRequest) (pageResponse, error) {
-	// The dot keeps the redirect on this host.
+	// The "./" prefix prevents a redirect to another host.
 	return pageResponse{theme: url.QueryEscape(req.formValue("theme")), redirectTo: "./" + req.formValue("back")}, nil
 }
 
-// operationURL puts the key into the query, because routers and proxies rewrite slashes, dots and escapes in paths.
+// operationURL returns the relative URL of an operation's page. The key goes in the query string because routers and
+// proxies rewrite slashes, dots and escapes in paths.
 func operationURL(key dedupe.Key) string { return "operation?id=" + url.QueryEscape(key.StoreID()) }

@@ -45,15 +45,15 @@ func ExampleNew() {
 	// Output: 200 <nil> <nil>
 }
 
-// Serve a read-only console to this machine's user. This example stops as soon as the console is ready.
+// This example serves a read-only console to the local user and stops as soon as the console is ready.
 func ExampleServe() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}
-	ctx, stop := context.WithCancel(context.Background()) // A program uses signal.NotifyContext.
+	ctx, stop := context.WithCancel(context.Background()) // A real program would use signal.NotifyContext.
 	ready := func(url string) {
-		fmt.Println("only on this machine:", strings.HasPrefix(url, "http://127.0.0.1:")) // A program prints the URL.
+		fmt.Println("only on this machine:", strings.HasPrefix(url, "http://127.0.0.1:")) // Normally, print the URL.
 		stop()
 	}
 	cfg := console.Config{Client: &admin.Client{Dedupe: client}}

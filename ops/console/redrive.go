@@ -13,8 +13,9 @@ import (
 // This file sends selected dead letters back to their queue, after a preview. They come from the batch that the console
 // has received from the dead-letter queue and still holds: see dlqbatch.go.
 //
-// Whether a redrive can pay twice depends on the operation's record, so a dead letter is skipped if its record has
-// changed since. With Config.RequireApproval, a risky redrive becomes a proposal for a second operator to approve.
+// Whether a redrive can cause a duplicate payment depends on the operation's record, so a dead letter is skipped if its
+// record has changed since the poll. With Config.RequireApproval, a risky redrive becomes a proposal that a second
+// operator must approve.
 
 const redriveTitle = "Send back to the queue"
 
@@ -25,8 +26,8 @@ func (c *Console) previewRedrive(
 	return f.toPage(http.StatusOK), err
 }
 
-// previewOperationRedrive previews the redrive of one operation's dead letters.
-// It looks for them unless the batch has them already.
+// previewOperationRedrive previews the redrive of one operation's dead letters. It polls the dead-letter queue for them
+// unless they are already in the held batch.
 func (c *Console) previewOperationRedrive(ctx context.Context, req authorizedRequest) (pageResponse, error) {
 	rec, err := c.loadRecord(ctx, req.form.Get("id"))
 	if err != nil {
@@ -56,8 +57,8 @@ func (c *Console) previewOperationRedrive(ctx context.Context, req authorizedReq
 	return c.previewRedrive(ctx, req, dlq)
 }
 
-// mayBelongTo reports whether the dead letter has this key. If it lacks an operation name, tenant and ID are enough,
-// and its preview warns of that.
+// mayBelongTo reports whether the dead letter matches key. A dead letter without an operation name matches on tenant
+// and ID alone, and its preview shows a warning about that.
 func (l deadLetter) mayBelongTo(key store.Key) bool {
 	if l.LacksOperationName() {
 		key.Operation = ""
@@ -102,7 +103,7 @@ func (c *Console) addRedriveToForm(f *actionConfirmationForm, user User, dlq *re
 	if l.StaysForLookup() && l.Precondition != "" {
 		row.Consequence = triage.ConsequenceLookup + l.TrailingWarnings()
 	}
-	if l.Destination != dlq.batch.Destination { // There are several topics.
+	if l.Destination != dlq.batch.Destination { // The dead letters come from more than one topic.
 		row.Consequence = "it goes to " + l.Destination + "; " + row.Consequence
 	}
 	f.addWarning(l.Precondition)
@@ -134,10 +135,12 @@ func (c *Console) addRedriveToForm(f *actionConfirmationForm, user User, dlq *re
 	f.ReadyRows = append(f.ReadyRows, row)
 }
 
-// proposalID stays the same in a later poll, so the second operator need not approve while the dead letters are held.
+// proposalID returns an ID that is stable across polls, so that a proposal can still be approved after the dead letter
+// has been released and received again.
 func (l deadLetter) proposalID() string { return l.Record.Key.Hash() + " " + l.Message.ID }
 
-// pendingRedriveProposal returns the open proposal to redrive this dead letter with the record that it has now, or nil.
+// pendingRedriveProposal returns the open proposal to redrive this dead letter. It returns nil if there is none or if
+// the record has changed since the proposal was made.
 func (c *Console) pendingRedriveProposal(l deadLetter) *approvalProposal {
 	p, _ := c.proposals.get(l.proposalID())
 	if p.isClosed() || p.Before.Key != l.Record.Key || p.Before.Revision != l.Record.Revision {

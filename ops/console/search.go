@@ -17,9 +17,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file finds an operation by its idempotency key, or by the key's hash, which logs and audit entries show in its
-// place. The store cannot look up a hash. So the search tries the keys that the console has seen, and then offers a
-// background scan of the whole table, with an estimate of its cost.
+// This file finds an operation by its idempotency key or by the key's hash, which logs and audit entries show instead
+// of the key. Because the store cannot look up a record by hash, the search first tries the keys that the console has
+// seen. It then offers a background scan of the whole table, along with a cost estimate.
 
 type searchPage struct {
 	triage.Scope
@@ -30,8 +30,8 @@ type searchPage struct {
 	ScanEstimate   *scanCostEstimate
 }
 
-// search finds a key, a store id (tenant, operation and key in one string) or a hash. If the text names two operations,
-// the user chooses.
+// search looks up an operation by key, store ID (tenant, operation and key in one string) or key hash. If several
+// operations match, it lists them for the user to choose from.
 func (c *Console) search(ctx context.Context, req authorizedRequest) (pageResponse, error) {
 	s := searchPage{Query: req.formValue("q"), Scope: triage.Scope{
 		Tenant:    cmp.Or(c.cfg.Scope.Tenant, req.formValue("tenant")),
@@ -81,15 +81,15 @@ func (s *searchPage) addMatches(waiting []store.Record, fits func(dedupe.Key) bo
 // minScanBudget is how many records a scan may read if the table's size is unknown, hidden or out of date.
 const minScanBudget = 1_000_000
 
-// A scanCostEstimate tells the cost of a scan before it starts.
+// A scanCostEstimate is the estimated cost of a scan, shown before the scan starts.
 type scanCostEstimate struct {
 	TableSize, MaxRecords int64
 	Duration              time.Duration
 	Dollars               float64
 }
 
-// mustHideTableSize is true if the table holds other tenants' records, whose number says how much business they do.
-// Without Config.Hosts the console serves only localhost, whose user has the store's credentials anyway.
+// mustHideTableSize reports whether the table's size must be hidden because it could reveal other tenants' business
+// volume. Without Config.Hosts, the console serves only a local user, who has the store's credentials anyway.
 func (c *Console) mustHideTableSize() bool {
 	return triage.Scope(c.cfg.Scope) != triage.Scope{} && len(c.cfg.Hosts) > 0
 }
@@ -107,7 +107,7 @@ func (c *Console) estimateScanJob(job *tablescan.OnDemandScan) *scanCostEstimate
 	if !c.mustHideTableSize() {
 		estimate.TableSize = job.EstimatedRecords()
 		estimate.Duration = job.EstimateDuration(estimate.TableSize)
-		// The table has grown since it was counted.
+		// Allow for growth since the table's size was last measured.
 		estimate.MaxRecords = max(minScanBudget, estimate.TableSize+estimate.TableSize/10)
 	}
 	estimate.Dollars = tablescan.CostInDollars(job.ReadUnits(estimate.MaxRecords))
@@ -127,7 +127,7 @@ type keyHashScanState struct {
 	Running  bool
 	FoundKey dedupe.Key
 	Err      error
-	resumeAt tablescan.ResumePosition // where a stopped scan continues
+	resumeAt tablescan.ResumePosition // position from which to resume a stopped scan
 }
 
 func (c *Console) startScan(ctx context.Context, req authorizedRequest) (pageResponse, error) {

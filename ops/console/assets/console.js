@@ -1,14 +1,15 @@
-// Conveniences only: refresh, copying, selection, countdown and keys. Every page works without this script.
+// This script adds auto-refresh, copy buttons, bulk selection, countdowns and keyboard shortcuts. Every page also works
+// without it.
 const one = (selector, root = document) => root.querySelector(selector);
 const all = (selector, root = document) => [...root.querySelectorAll(selector)];
 const root = document.documentElement;
 root.classList.add("script");
 
-// Ages count from when the page arrived, so a wrong clock on this device does not matter.
+// Relative times advance from the moment the page loaded, so they are correct even if this device's clock is wrong.
 let arrived = Date.now();
 let asked = arrived;
 
-// busy says whether replacing the page would interrupt the user.
+// busy reports whether replacing the page would interrupt the user.
 function busy() {
   return Boolean(one("main :checked, dialog[open], input:focus:not([type=checkbox])")) || !getSelection().isCollapsed;
 }
@@ -22,7 +23,7 @@ async function refresh() {
   } catch {
     // The notice below reports the failure.
   }
-  // A proxy's sign-in page is a failure too.
+  // A response that is not a console page, such as a proxy's sign-in page, also counts as a failure.
   const next = page && one("main#console", page);
   root.classList.toggle("offline", !next);
   one("#offline").hidden = Boolean(next);
@@ -62,7 +63,7 @@ async function copy(button) {
     await navigator.clipboard.writeText(code.textContent);
     button.textContent = "Copied";
   } catch {
-    getSelection().selectAllChildren(code); // Pages served without TLS have no clipboard.
+    getSelection().selectAllChildren(code); // The Clipboard API is unavailable on pages served without TLS.
     button.textContent = "Selected";
   }
   setTimeout(() => (button.textContent = "Copy"), 2000);
@@ -79,7 +80,7 @@ document.addEventListener("click", ({ target }) => {
   }
 });
 
-// A second click would send the form again, and show its error in place of the first click's report.
+// Prevent double submission, which would replace the first submission's report with an error from the second.
 document.addEventListener("submit", (event) => {
   if (event.target.method !== "post") return;
   if (one("[aria-busy]", event.target)) event.preventDefault();
@@ -93,7 +94,7 @@ function move(by) {
   if (next) one(".open", next).focus();
 }
 
-// Keys only move and select. None of them decides anything.
+// Keyboard shortcuts only navigate and select. None of them submits a decision.
 const keys = {
   "/": () => one("[type=search]").focus(),
   "?": () => one("dialog").showModal(),
@@ -106,7 +107,7 @@ const keys = {
   gh: () => location.assign("decisions"),
 };
 
-// Speech input types single letters, so the keys can be turned off.
+// Shortcuts can be turned off, because speech input can trigger single-letter shortcuts by accident.
 const enabled = one("#keys");
 enabled.checked = localStorage.getItem("claimonce-keys") !== "false";
 enabled.addEventListener("change", () => localStorage.setItem("claimonce-keys", enabled.checked));
