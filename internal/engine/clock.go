@@ -7,31 +7,33 @@ import (
 	"github.com/claimonce/claimonce/internal/rules"
 )
 
-// This file tells the time. An engine has two clocks: this machine's, and the store's as its responses show it. Either
-// can be wrong, and can be corrected at any moment, so the true time is only known to lie between them.
+// This file provides the current time. An engine has two clocks: the local one and the store's, which is inferred from
+// the store's responses. Either may be wrong or be adjusted at any moment, so the engine assumes only that the true
+// time lies between them.
 //
-//   - A time that allows an action is written by the later clock, and judged by the earlier one: the end of a lease,
-//     maxLatency, and a record's expiry. The action then comes late, but never early.
-//   - A time that forbids an action starts by the earlier clock, and is judged by the later one: a provider's key TTL,
-//     and a message's age. The action then stops early, but never late.
+//   - A deadline that permits an action (lease expiry, maxLatency, record expiry) is computed from the later clock and
+//     checked against the earlier one. The action may be permitted late, but never early.
+//   - A deadline that forbids an action (a provider's key TTL, a message's maximum age) is computed from the earlier
+//     clock and checked against the later one. The action may be forbidden early, but never late.
 
-// Now returns the time by the earlier clock. A time before it has certainly passed.
+// Now returns the earlier of the local time and the store's time. Any time before it is definitely in the past.
 func (eng *Engine) Now() time.Time {
 	earlier, _ := eng.readClocks()
 	return earlier
 }
 
-// LaterNow returns the time by the later clock. A time after it has certainly not come yet.
+// LaterNow returns the later of the local time and the store's time. Any time after it is definitely in the future.
 func (eng *Engine) LaterNow() time.Time {
 	earlier, gap := eng.readClocks()
 	return earlier.Add(gap)
 }
 
-// StoreNow returns the time by the store's clock. All processes agree on it, so it serves to share out work among them.
-// It can be wrong, so it must decide nothing about an operation.
+// StoreNow returns the current time according to the store. All processes agree on it, which makes it suitable for
+// dividing work among them. It may be wrong, so never base a decision about an operation on it.
 func (eng *Engine) StoreNow() time.Time { return time.Now().Add(-eng.aheadOfStore()) }
 
-// RulesAndNow returns the rules and the time for [rules.Rules.Apply], from one reading of both clocks.
+// RulesAndNow returns the rules and the current time to use with [rules.Rules.Apply]. Both are based on the same clock
+// reading.
 func (eng *Engine) RulesAndNow() (rules.Rules, time.Time) {
 	now, gap := eng.readClocks()
 	r := eng.Rules()
@@ -55,7 +57,7 @@ func (eng *Engine) aheadOfStore() time.Duration {
 	return 0
 }
 
-// warnIfClocksDiffer logs one warning each time that the clocks move further apart than MaxClockSkew.
+// warnIfClocksDiffer logs a single warning each time the local and store clocks drift more than MaxClockSkew apart.
 func (eng *Engine) warnIfClocksDiffer(ctx context.Context, gap time.Duration) {
 	differ := gap > eng.cfg.MaxClockSkew
 	changed := eng.clocksDiffer.CompareAndSwap(!differ, differ)

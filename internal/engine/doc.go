@@ -1,20 +1,20 @@
-// Package engine carries out the rules: it claims keys, keeps leases, runs handlers and records their outcomes.
+// Package engine claims idempotency keys, renews leases, runs handlers and records their outcomes.
 //
-// Package rules decides each change of a record. The owner is the attempt that holds a key's claim, and its lease is
-// the time until that claim expires.
+// Package rules decides every change to a record, and the engine applies it. The attempt that holds the claim on a key
+// is called the owner, and the lease is the period for which that claim is valid.
 //
-// Applications use package dedupe, whose Client and Operation hide this package's types and offer fewer methods.
-// The other packages of claimonce get all methods with [FromClient] and [OperationOf]: see [Opaque].
+// Applications use package dedupe, whose Client and Operation wrap this package's types and expose a subset of their
+// methods. Other claimonce packages reach the underlying types through [FromClient] and [OperationOf]; see [Opaque].
 //
 // # Reading order
 //
-//  1. write.go: the only loop that writes a decision.
-//  2. request.go and claim.go: from a key and a body to an [Operation].
-//  3. operation.go and lease.go: the handler's run and its lease.
-//  4. step.go and stepguard.go: the handler's steps. recovery.go: what follows an interrupted one.
-//  5. errorclass.go and outcome.go: from the handler's error to its recorded outcome.
-//  6. runresult.go: what that outcome means for the message. result.go: what duplicates get.
-//  7. outbox.go: outbox messages. reconciliation.go: a reconciler's resolution.
+//  1. write.go: the compare-and-swap loop that performs every write.
+//  2. request.go and claim.go: turning a key and a body into an [Operation].
+//  3. operation.go and lease.go: running the handler and renewing its lease.
+//  4. step.go, stepguard.go and recovery.go: running steps and recovering from interrupted ones.
+//  5. errorclass.go and outcome.go: classifying the handler's error and recording the outcome.
+//  6. runresult.go and result.go: deciding what happens to the message and replaying results to duplicates.
+//  7. outbox.go and reconciliation.go: sending outbox messages and resolving unknown outcomes.
 //
-// Everything here is safe for concurrent use unless it says otherwise.
+// Everything in this package is safe for concurrent use unless documented otherwise.
 package engine

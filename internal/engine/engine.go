@@ -17,32 +17,32 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// An Engine claims idempotency keys and records their outcomes. The [rules.Rules] decide each change of a key's record,
-// and the engine writes it to a [store.Store]. It is safe for concurrent use.
+// An Engine claims idempotency keys and records their outcomes. [rules.Rules] decides every change to a key's record,
+// and the engine writes the change to a [store.Store]. An Engine is safe for concurrent use.
 //
 // Invariants:
-//   - Every write of an engine is a decision of the rules, and goes through [Engine.casLoop].
-//   - An engine remembers no record. So any number of engines, in any number of processes, can share a store.
-//   - cfg never changes. WithRecovery and ForRoute return copies, which share the pointers at the end.
+//   - Every write is decided by the rules and goes through [Engine.casLoop].
+//   - An engine does not cache records, so any number of engines in any number of processes can share a store.
+//   - cfg never changes. WithRecovery and ForRoute return copies that share the pointer fields with the original.
 type Engine struct {
 	store     store.Store
 	clockSkew func() (time.Duration, bool) // the store's ClockSkew, or nil
 	cfg       Config
 	digester  *payloadhash.Digester
 
-	relays              *sync.Map     // the operations of each running relay, which sends leftover outbox messages
-	window              *atomic.Int64 // replaces cfg.Window
-	unlimitedJobs       *atomic.Bool  // replaces cfg.UnlimitedJobAttempts
+	relays              *sync.Map     // maps each running outbox relay to the operations that it serves
+	window              *atomic.Int64 // overrides cfg.Window
+	unlimitedJobs       *atomic.Bool  // overrides cfg.UnlimitedJobAttempts
 	operationsWithSteps *sync.Map     // the names of the operations whose handlers have called a step
-	clocksDiffer        *atomic.Bool  // the warning about the clocks has been logged
+	clocksDiffer        *atomic.Bool  // whether the clock skew warning has been logged
 }
 
-// Config holds an engine's settings, with the defaults filled in. dedupe.Config explains and checks them.
+// Config holds an engine's settings, with defaults applied. They are documented and validated by dedupe.Config.
 type Config struct {
 	rules.Rules
 	Timeouts
 
-	Recovery       RecoveryPolicy // zero in an engine that cannot claim: see [Engine.WithRecovery]
+	Recovery       RecoveryPolicy // must be set before the engine can claim keys; see [Engine.WithRecovery]
 	ReconcileGroup string         // stored with each claim, so that other services' reconcilers skip the record
 	CallOperation  string         // the operation whose handler is a Call, or "": see [Route]
 	Transactional  bool
@@ -70,13 +70,13 @@ func New(records store.Store, cfg Config) (*Engine, error) {
 		unlimitedJobs: new(atomic.Bool), clocksDiffer: new(atomic.Bool),
 	}
 	eng.window.Store(int64(cfg.Window))
-	if records != nil { // dedupe.NewClient reports a nil store together with the wrong settings.
+	if records != nil { // dedupe.NewClient reports a nil store along with any other invalid settings.
 		eng.clockSkew = records.Describe().ClockSkew
 	}
 	return eng, nil
 }
 
-// Config returns the engine's settings. Do not change the slices in it.
+// Config returns the engine's settings. The caller must not modify the slices that they contain.
 func (eng *Engine) Config() Config {
 	cfg := eng.cfg
 	cfg.Rules = eng.Rules()
@@ -91,33 +91,33 @@ func (eng *Engine) Rules() rules.Rules {
 	return r
 }
 
-// SetDedupeWindow sets how long finished records are kept. It is for a consumer that derives this window from the
-// broker's retention. It ignores a window that a lease could outlast. A record keeps the longest window that it has
-// had.
+// SetDedupeWindow sets how long finished records are kept. Consumers call it after deriving the window from the
+// broker's retention period. A window so short that a lease could outlast it is ignored. The window of an existing
+// record is never shortened.
 func (eng *Engine) SetDedupeWindow(window time.Duration) {
 	if window > eng.cfg.Lease+2*eng.cfg.MaxClockSkew {
 		eng.window.Store(int64(window))
 	}
 }
 
-// SetUnlimitedJobAttempts sets [rules.Rules].UnlimitedJobAttempts. It is for a consumer, which learns only from its
-// startup check whether its queue has a dead-letter queue.
+// SetUnlimitedJobAttempts sets [rules.Rules].UnlimitedJobAttempts. It exists because a consumer does not know whether
+// its queue has a dead-letter queue until the startup check has run.
 func (eng *Engine) SetUnlimitedJobAttempts(unlimited bool) { eng.unlimitedJobs.Store(unlimited) }
 
 // Timeouts returns the waits and timeouts that were derived from the lease.
 func (eng *Engine) Timeouts() Timeouts { return eng.cfg.Timeouts }
 
-// A Route is what a consumer's engine must know of one operation.
+// A Route holds the per-operation settings of a consumer's engine.
 type Route struct {
 	Recovery     RecoveryPolicy
-	DrainTimeout time.Duration // A stop must not wait for a lookup longer than for the handlers.
-	// CallOperation names the operation if its handler is a consumer.Call: one request to a provider, and nothing after
-	// it. If a lookup finds that request, nothing is left to run, so the reconciler can complete the record at once.
-	// That a Call has claimed the record is not enough, because a deploy may since have added work to the handler.
+	DrainTimeout time.Duration // caps how long shutdown waits for lookups, as it does for handlers
+	// CallOperation is the operation's name if its handler is a consumer.Call, which makes one provider request and
+	// does nothing afterward. If a lookup finds that request, the reconciler can complete the record immediately.
+	// Knowing that a Call claimed the record is not enough, because a later deploy may have added work to the handler.
 	CallOperation string
 }
 
-// ForRoute is [Engine.WithRecovery] for a consumer.
+// ForRoute is like [Engine.WithRecovery], but also applies the settings of a consumer's route.
 func (eng *Engine) ForRoute(r Route) (*Engine, error) {
 	with, err := eng.WithRecovery(r.Recovery)
 	if err != nil {
@@ -129,12 +129,12 @@ func (eng *Engine) ForRoute(r Route) (*Engine, error) {
 	return with, nil
 }
 
-// Store returns the store, for its capabilities and its transactions.
+// Store returns the underlying store, giving access to its capabilities and transactions.
 func (eng *Engine) Store() store.Store { return eng.store }
 
 // Load reads a record with strong consistency. If it is missing or has expired, only the Key is set.
 func (eng *Engine) Load(ctx context.Context, key store.Key) (store.Record, error) {
-	// Inside a payment, ctx blocks repeated HTTP requests. That must not apply to the store's own requests.
+	// Within a step, ctx may block repeated HTTP requests. The store's own requests must be exempt.
 	rec, err := eng.store.Load(httpretryguard.WithoutGuard(ctx), key)
 	if err != nil {
 		return store.Record{Key: key}, &Error{Op: "load", Key: key, Err: err}
@@ -155,56 +155,57 @@ func (eng *Engine) List(ctx context.Context, q store.Query) (store.Page, error) 
 			eng.store)
 	}
 	if q.Attention && !q.Unknown {
-		// This query asks for the records that need an operator. A record whose provider is down enters that index at
-		// once, but with a due time hours ahead, so skip it until then. The margin allows for a writer's fast clock.
+		// This query lists the records that need an operator. A record whose provider is down enters the attention
+		// index immediately, but is not due for hours, so exclude it until then. The margin allows for a writer whose
+		// clock runs fast.
 		q.DueBy = eng.LaterNow().Add(eng.Rules().MaxClockSkew)
 	}
 	found, err := list(httpretryguard.WithoutGuard(ctx), q)
 	if err != nil {
 		return store.Page{}, fmt.Errorf("dedupe: list: %w", err)
 	}
-	if q.Full { // Whole records include those in which reconcilers store their scan position. These are no payments.
+	if q.Full { // A full listing also returns reconciler checkpoints, which are not operations.
 		found.Records = slices.DeleteFunc(found.Records, IsReconcilerCheckpoint)
 	}
 	return found, nil
 }
 
-// DefaultMaxAttempts is the default of dedupe.Config.MaxAttempts. With the consumer's default backoff, these
-// attempts outlast a provider outage of about five hours.
+// DefaultMaxAttempts is the default for dedupe.Config.MaxAttempts. With the consumer's default backoff, it is enough to
+// ride out a provider outage of about five hours.
 const DefaultMaxAttempts = 50
 
-// DefaultMaxLookups is the default of reconcile.Config.MaxLookups.
+// DefaultMaxLookups is the default for reconcile.Config.MaxLookups.
 const DefaultMaxLookups = 30
 
-// Timeouts holds the waits and timeouts of an engine, and of the parts that are built on it. They derive from the
-// lease, so that users have one setting for all.
+// Timeouts holds the intervals and timeouts used by an engine and the components built on it. They are derived from the
+// lease, so that users have only one setting to tune.
 type Timeouts struct {
-	RenewInterval     time.Duration // between two renewals of a lease; two of them may fail
-	LeaseSafetyMargin time.Duration // how long before its lease ends an owner stops trusting it
-	OutcomeTimeout    time.Duration // how long a run tries to record its outcome after its context has ended
-	StopTimeout       time.Duration // a consumer's OutcomeTimeout, which must fit into a clean stop
-	MiddlewareTimeout time.Duration // limits the HTTP middleware's claim, its read of a response, and its sending
+	RenewInterval     time.Duration // time between lease renewals; allows for two failed renewals
+	LeaseSafetyMargin time.Duration // how long before expiry an owner stops relying on its lease
+	OutcomeTimeout    time.Duration // how long a run keeps trying to record its outcome after cancellation
+	StopTimeout       time.Duration // OutcomeTimeout for consumers; must fit within a graceful shutdown
+	MiddlewareTimeout time.Duration // HTTP middleware timeout for claiming, loading a response, or sending messages
 
-	UnknownBackoff, MaxUnknownBackoff time.Duration // the delays of a message whose outcome is unknown
-	RelayInterval                     time.Duration // between two searches for unsent outbox messages
+	UnknownBackoff, MaxUnknownBackoff time.Duration // delay bounds for a message whose outcome is unknown
+	RelayInterval                     time.Duration // time between scans for unsent outbox messages
 
-	AttentionPollInterval time.Duration // between two reads of the attention index
-	// These are the delays between two lookups of a record, or two tries to send its messages.
+	AttentionPollInterval time.Duration // time between polls of the attention index
+	// LookupBackoff and MaxLookupBackoff bound the delay before retrying a record's lookup or resending its messages.
 	LookupBackoff, MaxLookupBackoff time.Duration
-	LookupDrainTimeout              time.Duration // how long running lookups may go on after a stop
-	LookupWorkers                   int           // how many records a reconciler works on at a time
-	// The number of a scan's segments. If 0, the reconciler derives it from its ScanInterval.
+	LookupDrainTimeout              time.Duration // how long in-flight lookups may continue during shutdown
+	LookupWorkers                   int           // how many records a reconciler processes concurrently
+	// ScanSegments is the number of segments in a scan. If it is 0, the reconciler derives it from ScanInterval.
 	ScanSegments int
 }
 
-// WithDefaults fills in the zero values. Only tests set any beforehand.
+// WithDefaults returns v with each zero field set to its default. Only tests override the defaults.
 //
-// The values below are those for a lease of one minute. A demo or a test sets a shorter lease to see a recovery soon:
-//   - A wait shrinks in proportion to the lease.
-//   - A timeout is only capped at the lease, because the store gets no faster.
+// The values below assume a one-minute lease. Demos and tests use a shorter lease to speed up recovery, in which case:
+//   - Intervals and backoffs shrink in proportion to the lease.
+//   - Timeouts are merely capped at the lease, because a shorter lease does not make the store any faster.
 //
-// Neither grows with a longer lease: long handlers are no reason to stop or to recover slowly.
-// Only RenewInterval and LeaseSafetyMargin are always fractions of the lease.
+// Neither grows with a longer lease, since long-running handlers should not slow down shutdown or recovery. Only
+// RenewInterval and LeaseSafetyMargin are always proportional to the lease.
 func (v Timeouts) WithDefaults(lease time.Duration) Timeouts {
 	const usualLeaseInSeconds = 60
 	short := min(lease, usualLeaseInSeconds*time.Second)
@@ -218,13 +219,14 @@ func (v Timeouts) WithDefaults(lease time.Duration) Timeouts {
 	v.StopTimeout = cmp.Or(v.StopTimeout, min(lease, 5*time.Second))
 	v.MiddlewareTimeout = cmp.Or(v.MiddlewareTimeout, min(lease, 10*time.Second))
 	v.UnknownBackoff = cmp.Or(v.UnknownBackoff, wait(30*time.Second))
-	// This scales with the square of the lease, so that a demo's message returns soon after an operator's decision.
+	// Scale with the square of the lease, so that in a demo the message is redelivered soon after an operator resolves
+	// it.
 	v.MaxUnknownBackoff = cmp.Or(v.MaxUnknownBackoff, wait(wait(time.Hour)))
 	v.RelayInterval = cmp.Or(v.RelayInterval, wait(10*time.Second))
 	v.AttentionPollInterval = cmp.Or(v.AttentionPollInterval, wait(time.Minute))
 	v.LookupBackoff = cmp.Or(v.LookupBackoff, wait(30*time.Second))
 	v.MaxLookupBackoff = cmp.Or(v.MaxLookupBackoff, wait(time.Hour))
-	v.LookupDrainTimeout = cmp.Or(v.LookupDrainTimeout, 20*time.Second) // A provider gets no faster either.
+	v.LookupDrainTimeout = cmp.Or(v.LookupDrainTimeout, 20*time.Second) // depends on the provider, not the lease
 	v.LookupWorkers = cmp.Or(v.LookupWorkers, 4)
 	return v
 }

@@ -13,20 +13,20 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 )
 
-// A claim on a key lasts for a lease, after which other workers presume its owner dead. This file renews the lease
-// while the handler runs. If renewals fail, it cancels the handler's context shortly before the lease ends. A paused
-// process, or a handler that ignores its context, can still act after a takeover. So each HTTP request of a step checks
-// the lease too: see httpretryguard.
+// A claim on a key is valid until its lease expires, after which other workers presume the owner dead. This file renews
+// the lease while the handler runs. If renewals fail, the handler's context is canceled shortly before the lease
+// expires. Because a paused process, or a handler that ignores its context, could still act after a takeover, the lease
+// is also checked before each HTTP request in a step; see httpretryguard.
 
-// leaseDeadline says how long an owner may rely on its lease. It counts from when the last successful write was first
-// sent, minus a margin, so it always ends before the stored lease.
+// leaseDeadline tracks how long an owner may rely on its lease. The deadline is measured from when the last successful
+// write was first sent, less a safety margin, so it always passes before the stored lease expires.
 //
-// It uses two clocks, and the earlier end counts. The monotonic clock ignores corrections of the time.
-// The wall clock keeps running while a virtual machine is suspended.
+// The deadline passes as soon as either the monotonic clock or the wall clock reaches it. The monotonic clock is immune
+// to clock adjustments, while the wall clock accounts for time during which a virtual machine was suspended.
 type leaseDeadline struct {
 	mu    sync.Mutex
 	until time.Time
-	lost  bool // somebody else owns the operation; this is final
+	lost  bool // ownership of the operation was lost; never reset
 }
 
 func (l *leaseDeadline) extend(from time.Time, d time.Duration) {
@@ -53,7 +53,7 @@ func (l *leaseDeadline) remaining() time.Duration {
 	return max(min(l.until.Sub(now), l.until.Round(0).Sub(now)), 0) // Round(0) strips the monotonic reading.
 }
 
-// Err says why no time is left, or returns nil while the lease lasts.
+// Err returns nil while the lease is valid, or an error indicating whether it expired or was lost.
 func (l *leaseDeadline) Err() error {
 	if l.remaining() > 0 {
 		return nil
@@ -61,7 +61,7 @@ func (l *leaseDeadline) Err() error {
 	return l.expiryCause()
 }
 
-// expiryCause says why no time is left.
+// expiryCause returns the reason that the lease is no longer valid.
 func (l *leaseDeadline) expiryCause() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -71,7 +71,7 @@ func (l *leaseDeadline) expiryCause() error {
 	return sentinel.ErrLeaseExpired
 }
 
-// extendLease writes a StartStep or a RenewLease. The caller holds the write lock.
+// extendLease writes a StartStep or RenewLease event. The caller must hold the write lock.
 func (op *Operation) extendLease(ctx context.Context, ev rules.Event, again func(int) bool) error {
 	started := time.Now()
 	w, err := op.writeOwnerEvent(ctx, ev, again, &casLoopState{})
@@ -85,11 +85,12 @@ func (op *Operation) extendLease(ctx context.Context, ev rules.Event, again func
 	case w.Outcome == outcome.NotAllowed:
 		return &apiMisuseError{w.RejectReason}
 	// The record is no longer in progress under this owner, or the step's idempotency key may have expired at the
-	// provider. Either way, this attempt must send nothing more.
+	// provider. Either way, this attempt must not send any more requests.
 	case w.Outcome != outcome.Applied:
 		op.lease.markLost()
 		return sentinel.ErrLeaseLost
-	// The rules allow some steps without a write. Only a write extends the stored lease, and with it the deadline.
+	// Some steps can start without a write. The stored lease is unchanged in that case, so extend the local deadline
+	// only after a write.
 	case w.Write:
 		op.rec = w.Next
 		op.unsavedSteps = nil
@@ -99,7 +100,8 @@ func (op *Operation) extendLease(ctx context.Context, ev rules.Event, again func
 	return nil
 }
 
-// renewLease has a timeout, because a hanging call must not hide the lease deadline.
+// renewLease tries once to renew the lease. The timeout keeps a hung store call from making the heartbeat miss the
+// lease deadline.
 func (op *Operation) renewLease(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -110,8 +112,8 @@ func (op *Operation) renewLease(ctx context.Context, timeout time.Duration) erro
 	return op.extendLease(ctx, rules.RenewLease{Owner: op.owner, StepOutcomes: op.unsavedSteps}, noRetry)
 }
 
-// renewWithoutHeartbeat tries to renew the lease before or after the handler, when no heartbeat runs: if a wrong clock
-// has dated the claim, or while the outcome's write is retried.
+// renewWithoutHeartbeat tries to renew the lease while the heartbeat is not running. It is used before the handler
+// starts, if the claim was timestamped by a skewed clock, and between retries of the outcome write.
 func (op *Operation) renewWithoutHeartbeat(ctx context.Context) (renewed bool) {
 	started := time.Now()
 	w, err := op.writeOwnerEvent(ctx, rules.RenewLease{Owner: op.owner, StepOutcomes: op.unsavedSteps}, noRetry,
@@ -126,24 +128,26 @@ func (op *Operation) renewWithoutHeartbeat(ctx context.Context) (renewed bool) {
 
 func noRetry(int) bool { return false }
 
-// errHeartbeatStopped cancels a renewal that is no longer needed. The store has not failed.
+// errHeartbeatStopped is the cancellation cause for a renewal that is no longer needed. It does not indicate a store
+// failure.
 var errHeartbeatStopped = errors.New("the heartbeat has stopped")
 
 // A leaseHeartbeat renews the lease of one run, and interrupts the handler at the lease deadline.
 type leaseHeartbeat struct {
 	op            *Operation
-	ctx           context.Context //nolint:containedctx // the handler's, for its values
+	ctx           context.Context //nolint:containedctx // the handler's context, kept for its values
 	cancelHandler context.CancelCauseFunc
 	firstRenewal  *time.Timer
 	loggedCause   error
 
 	mu        sync.Mutex
 	stopped   bool
-	cancelRun context.CancelCauseFunc // ends run; nil until the first renewal is due
+	cancelRun context.CancelCauseFunc // stops the run method; nil until the first renewal is due
 	done      chan struct{}
 }
 
-// startHeartbeat starts no goroutine yet, because most handlers return before the first renewal is due.
+// startHeartbeat schedules the first renewal. It uses a timer rather than a goroutine because most handlers return
+// before that renewal is due.
 func (op *Operation) startHeartbeat(ctx context.Context, cancel context.CancelCauseFunc) *leaseHeartbeat {
 	h := &leaseHeartbeat{op: op, ctx: ctx, cancelHandler: cancel}
 	//nolint:contextcheck // h holds ctx.
@@ -151,8 +155,8 @@ func (op *Operation) startHeartbeat(ctx context.Context, cancel context.CancelCa
 	return h
 }
 
-// run keeps renewing after errors, and after the lease deadline. That keeps other workers away while the
-// interrupted handler winds down.
+// run renews the lease periodically. It continues after errors and even past the lease deadline, to keep other workers
+// from taking over while the interrupted handler winds down.
 func (h *leaseHeartbeat) run() {
 	h.mu.Lock()
 	if h.stopped {
@@ -168,13 +172,13 @@ func (h *leaseHeartbeat) run() {
 	interval := h.op.engine.cfg.RenewInterval
 	for {
 		began := time.Now()
-		// A step that returns waits for this renewal, so it must not outlast a Lambda invocation.
+		// A step cannot return while a renewal is in flight, so the renewal must not run past the Lambda deadline.
 		err := h.op.renewLease(ctx, detachedctx.CapToHardDeadline(ctx, h.capToLease(interval)))
 		if errors.Is(err, sentinel.ErrLeaseLost) {
 			h.interruptHandler(sentinel.ErrLeaseLost)
 			return
 		}
-		// A lease counts from the start of its write, however slow the response.
+		// The lease runs from the start of the write, so subtract the time that the write took.
 		wait := max(interval-time.Since(began), 0)
 		if err != nil {
 			wait = backoff.EqualJitter(interval / 10)
@@ -185,7 +189,8 @@ func (h *leaseHeartbeat) run() {
 	}
 }
 
-// capToLease shortens a wait so that it ends at the lease deadline. After that deadline, it interrupts the handler.
+// capToLease caps wait at the time remaining on the lease. If none remains, it interrupts the handler and returns wait
+// unchanged.
 func (h *leaseHeartbeat) capToLease(wait time.Duration) time.Duration {
 	if left := h.op.lease.remaining(); left > 0 {
 		return min(wait, left)
@@ -203,7 +208,8 @@ func (h *leaseHeartbeat) interruptHandler(cause error) {
 	}
 }
 
-// stop waits for a renewal that is under way, and ends the handler's context. It may be called twice.
+// stop cancels any renewal in flight, waits for it to return, and cancels the handler's context. It is safe to call
+// more than once.
 func (h *leaseHeartbeat) stop() {
 	h.firstRenewal.Stop()
 	h.mu.Lock()

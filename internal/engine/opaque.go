@@ -1,11 +1,11 @@
 package engine
 
-// An Opaque hides one of this package's values inside a public type. The types Client, Operation, Recovery and
-// ResultStorage of package dedupe each embed one, under a private name, and so does reconcile.Reconciler.
+// An Opaque hides a value from this package inside a public type. It is embedded, under an unexported name, in
+// reconcile.Reconciler and in dedupe's Client, Operation, Recovery and ResultStorage.
 //
-// Packages such as consumer need the engine behind a user's dedupe.Client, but a getter would make the engine public
-// API. An Opaque has no exported field or method, so applications see only what package dedupe adds. The other packages
-// of claimonce get the value with [FromClient] and its siblings, and go the other way with [WrapOpaque].
+// Packages such as consumer need the engine behind a user's dedupe.Client, but a getter would make the engine part of
+// the public API. An Opaque has no exported fields or methods, so applications see only what package dedupe adds. Other
+// claimonce packages unwrap the value with [FromClient] and similar functions, and wrap it with [WrapOpaque].
 type Opaque[T any] struct{ value T }
 
 func (o Opaque[T]) get() T       { return o.value }
@@ -17,7 +17,7 @@ type opaqueWrapper[T any] interface {
 	get() T
 }
 
-// WrapOpaque puts a value behind a new public type, as in WrapOpaque[dedupe.Client](eng).
+// WrapOpaque wraps value in a new instance of a public type, as in WrapOpaque[dedupe.Client](eng).
 func WrapOpaque[Public, T any, P interface {
 	*Public
 	set(value T)
@@ -27,10 +27,10 @@ func WrapOpaque[Public, T any, P interface {
 	return public
 }
 
-// FromClient returns the engine behind a *dedupe.Client, or nil for nil.
+// FromClient returns the engine behind a *dedupe.Client, or nil if the client is nil.
 func FromClient[F opaqueWrapper[*Engine]](eng F) *Engine { return unwrapOpaque[*Engine](eng) }
 
-// OperationOf returns the operation behind a *dedupe.Operation, or nil for nil.
+// OperationOf returns the operation behind a *dedupe.Operation, or nil if op is nil.
 func OperationOf[F opaqueWrapper[*Operation]](op F) *Operation { return unwrapOpaque[*Operation](op) }
 
 // RecoveryPolicyOf returns the policy behind a dedupe.Recovery.
@@ -38,7 +38,7 @@ func RecoveryPolicyOf[F opaqueWrapper[RecoveryPolicy]](recovery F) RecoveryPolic
 	return unwrapOpaque[RecoveryPolicy](recovery)
 }
 
-// ResultStorageOf returns the storage behind a *dedupe.ResultStorage, or nil for nil.
+// ResultStorageOf returns the storage behind a *dedupe.ResultStorage, or nil if the argument is nil.
 func ResultStorageOf[F opaqueWrapper[ResultStorage]](storage F) ResultStorage {
 	return unwrapOpaque[ResultStorage](storage)
 }

@@ -19,27 +19,27 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file prepares a handler's result for the store, and returns it to duplicates. The side effect has happened by
-// then, so a body that cannot be stored is dropped, and the operation still completes. The second half lets a handler
-// add outbox messages or a database transaction to the write that completes it.
+// This file prepares a handler's result for storage and replays it to duplicates. Because the side effect has already
+// happened, a body that cannot be stored is dropped and the operation still completes. The file also lets a handler
+// attach outbox messages or a database transaction to the write that completes the operation.
 
 // A ResultStorage compresses, encrypts and offloads bodies on their way to the store. Package results implements it.
 // It is safe for concurrent use.
 type ResultStorage interface {
-	// EncodeResult returns res as it is to be stored in rec. writer is the unique token of whoever made the result.
-	// It must limit its own duration, and return within a second after ctx ends.
-	// After an error the operation completes without a body; the returned Omitted may name the reason.
+	// EncodeResult encodes res for storage in rec. writer is a unique token identifying the producer of the result.
+	// EncodeResult must enforce its own timeout, and must return within a second once ctx is done. If it fails, the
+	// operation completes without a body, and the returned Omitted field may give the reason.
 	EncodeResult(ctx context.Context, eng *Engine, rec store.Record, writer string, res store.Result) (store.Result,
 		error)
-	// DecodeResult is the inverse of EncodeResult. res is the stored result of rec,
-	// without its body if duplicates must not get that.
+	// DecodeResult is the inverse of EncodeResult. res is the result stored in rec, with the body removed if it must
+	// not be replayed.
 	DecodeResult(ctx context.Context, eng *Engine, rec store.Record, res store.Result) (store.Result, error)
-	// EncodeMessage compresses and encrypts an operation's nth outbox message, counted from 0.
+	// EncodeMessage compresses and encrypts the operation's outbox message at zero-based index n.
 	EncodeMessage(ctx context.Context, key store.Key, n int, o *store.OutboxMessage) error
 	// DecodeMessage is the inverse of EncodeMessage.
 	DecodeMessage(ctx context.Context, key store.Key, n int, o *store.OutboxMessage) error
-	// WouldDropEncryption reports whether rec has an encrypted result, and the storage has no codec to encrypt a
-	// replacement. An operator's new result is then rejected, because it would be stored as plain text.
+	// WouldDropEncryption reports whether rec has an encrypted result but the storage has no codec to encrypt a
+	// replacement. If so, a new result from an operator is rejected, because it would be stored in plaintext.
 	WouldDropEncryption(rec store.Record) bool
 }
 
@@ -74,20 +74,20 @@ func (eng *Engine) encodeResult(
 		return res, nil
 	}
 	defer safecall.Recover(&err, "the ResultStorage")
-	// ctx may come from an outer operation's step, whose guard may block repeated HTTP requests so that none pays
-	// twice. The storage's requests must be exempt.
+	// ctx may come from a step of an outer operation and block repeated HTTP requests to prevent double payments. The
+	// storage's requests must be exempt.
 	return eng.cfg.Results.EncodeResult(httpretryguard.WithoutGuard(ctx), eng, *rec, writer, res)
 }
 
-// dropUnstorableBody logs why a body cannot be stored, and returns a result that fits any store.
-// Outbox messages stay, because they are side effects. Package outbox limits their size.
+// dropUnstorableBody logs why a body cannot be stored and returns a result small enough for any store. Outbox messages
+// are kept because they are side effects; package outbox limits their size.
 func (eng *Engine) dropUnstorableBody(ctx context.Context, key store.Key, res store.Result, err error) store.Result {
 	log, why := eng.loggerForKey(key).ErrorContext, cmp.Or(res.Omitted, store.OmittedStorageFailed)
 	if errors.Is(err, store.ErrTooLarge) {
 		log, why = eng.loggerForKey(key).WarnContext, store.OmittedTooLarge
 		err = fmt.Errorf("%w; adjust Config.MaxResultBytes, or give Config.Results a blob store", err)
 	}
-	// A logger that panics must not cost the completion.
+	// A panic in the logger must not prevent the operation from completing.
 	_ = safecall.RunInGoroutine(func() {
 		log(ctx, "a result is left out; the operation still completes", "why", why, "size", len(res.Body), "err", err)
 	})
@@ -118,18 +118,20 @@ func (eng *Engine) filterForReplay(res store.Result) store.Result {
 	if len(res.Headers) == 0 {
 		res.Headers = nil
 	}
-	// The handler forbids storing this body. Duplicates get none, or one that is made again (ReplayRegenerated).
+	// The handler opted out of storing the body. Duplicates get either no body or a regenerated one
+	// (ReplayRegenerated).
 	if res.Replay != store.ReplayStored {
 		res.Body = nil
 		res.Headers = nil
 		if res.Replay != store.ReplayRegenerated {
-			res.Replay = store.ReplayNever // This is the safe reading of a misspelled value.
+			res.Replay = store.ReplayNever // Fall back to the safest option if the value is unrecognized.
 		}
 	}
 	return res
 }
 
-// IsUnreplayableHeader reports whether a header belongs to one client, moment or connection (RFC 9110, section 7.6.1).
+// IsUnreplayableHeader reports whether a header must not be replayed because it is specific to one client, point in
+// time or connection (RFC 9110, section 7.6.1).
 func IsUnreplayableHeader(header string) bool {
 	return equalsAnyFold(header, "Set-Cookie", "Set-Cookie2", "Date", "Connection", "Keep-Alive", "Proxy-Authenticate",
 		"Proxy-Authorization", "Proxy-Connection", "TE", "Trailer", "Transfer-Encoding", "Upgrade", "Content-Length")
@@ -162,17 +164,17 @@ func (eng *Engine) ReplayResult(ctx context.Context, rec store.Record) (store.Re
 	return res, nil
 }
 
-// redactForReplay withholds a body that duplicates must not get.
+// redactForReplay returns the result stored in rec, omitting the body if it must not be replayed to duplicates.
 func (eng *Engine) redactForReplay(rec store.Record) (store.Result, error) {
 	switch res := rec.Result; {
 	// A failed record can have a result too: the error response of an HTTP route.
 	case rec.State != store.StateCompleted && (rec.State != store.StateFailed || res == nil):
 		return store.Result{}, fmt.Errorf("%w %s: only a completed operation has a result",
 			sentinel.ErrNotAllowed, rules.StateOf(&rec, eng.Now()))
-	// The record was completed without a result, as by an operator.
+	// The record was completed without a result, for example by an operator.
 	case res == nil:
 		return store.Result{Omitted: store.OmittedNotKnown}, nil
-	// No body was stored. This placeholder stays unless Config.Results makes the body again.
+	// No body was stored. Duplicates get this placeholder unless Config.Results regenerates the body.
 	case res.Replay == store.ReplayRegenerated:
 		return withoutBody(*res, "not_regenerated"), nil
 	case res.Replay != store.ReplayStored:
@@ -183,7 +185,8 @@ func (eng *Engine) redactForReplay(rec store.Record) (store.Result, error) {
 	return *rec.Result.Clone(), nil
 }
 
-// JSONResult encodes a handler's value. If that fails, the body is left out, so the operation can still complete.
+// JSONResult encodes a handler's return value as JSON. If encoding fails, the body is omitted so that the operation can
+// still complete.
 func JSONResult(v any) (res store.Result) {
 	if res, ok := v.(store.Result); ok {
 		return res
@@ -202,9 +205,9 @@ func JSONResult(v any) (res store.Result) {
 
 // AmendResult adds to the result that is stored if the handler succeeds. Package outbox is built on it.
 //
-// It calls edit at once with the claimed record and the additions so far. edit may set OutboxMessages.
-// It runs under a lock, so it must not call Step, AmendResult, CompleteInTx or OnTxRejected.
-// If the addition could be lost, as inside a step, AmendResult returns an error and does not call edit.
+// It calls edit immediately with the claimed record and the additions made so far. edit may set OutboxMessages. Because
+// edit runs under a lock, it must not call Step, AmendResult, CompleteInTx or OnTxRejected. If the addition could be
+// lost, for example when made inside a step, AmendResult returns an error without calling edit.
 func (op *Operation) AmendResult(edit func(rec store.Record, additions *store.Result)) error {
 	op.mu.Lock()
 	defer op.mu.Unlock()
@@ -218,9 +221,9 @@ func (op *Operation) AmendResult(edit func(rec store.Record, additions *store.Re
 	return nil
 }
 
-// RestrictResultReplay lets edit set Replay and ValidUntil, with which a handler keeps a result such as a one-time
-// token from duplicates. Unlike [Operation.AmendResult], it also works inside a step: if the call were rejected there,
-// the token would be stored and given to duplicates.
+// RestrictResultReplay calls edit to set Replay and ValidUntil, which let a handler withhold a result such as a
+// one-time token from duplicates. Unlike [Operation.AmendResult], it also works inside a step, because rejecting the
+// call would cause the token to be stored and replayed.
 func (op *Operation) RestrictResultReplay(edit func(additions *store.Result)) {
 	op.mu.Lock()
 	defer op.mu.Unlock()
@@ -230,7 +233,7 @@ func (op *Operation) RestrictResultReplay(edit func(additions *store.Result)) {
 
 var errAttemptEnded = errors.New("the run has ended: make this call before the handler returns")
 
-// checkAmendableLocked rejects an addition to the completion that would be lost.
+// checkAmendableLocked returns an error if a message or transaction added at this point could be lost.
 func (op *Operation) checkAmendableLocked() error {
 	switch {
 	case op.ended:
@@ -244,7 +247,7 @@ func (op *Operation) checkAmendableLocked() error {
 
 // finalizeResult merges the additions into the handler's result, and prepares it for the store.
 func (op *Operation) finalizeResult(ctx context.Context, res *store.Result) {
-	// The side effect has happened, so it is too late to check these messages and reject them.
+	// The side effect has already happened, so it is too late to validate these messages and fail the attempt.
 	if len(res.OutboxMessages) > 0 {
 		op.logger().ErrorContext(ctx, "messages in a handler's Result.OutboxMessages are not sent: use outbox.Send",
 			"messages", len(res.OutboxMessages))
@@ -259,7 +262,7 @@ func (op *Operation) finalizeResult(ctx context.Context, res *store.Result) {
 		}
 	}
 	op.mu.Unlock()
-	if op.engine.cfg.Results != nil { // Otherwise nothing can block.
+	if op.engine.cfg.Results != nil { // Without a ResultStorage, preparing the result cannot block.
 		// An upload or an encryption call may hang. During a shutdown it gets only half of the grace period, so that
 		// the completed record can still be written.
 		var cancel context.CancelFunc
@@ -270,8 +273,8 @@ func (op *Operation) finalizeResult(ctx context.Context, res *store.Result) {
 	*res = op.engine.prepareResult(ctx, op.claimedRecord, op.owner, *res)
 }
 
-// CompleteInTx makes the completion part of the transaction that join returns. It notes errors that come from a
-// misconfiguration, so that a bad deploy does not use up every message's attempts.
+// CompleteInTx arranges for the operation to be completed in the transaction returned by join. It tracks errors caused
+// by misconfiguration, so that a bad deploy does not use up every message's attempts.
 func (op *Operation) CompleteInTx(join func(store.Store, store.Transaction) (store.Transaction, error)) error {
 	op.mu.Lock()
 	defer op.mu.Unlock()
@@ -290,7 +293,8 @@ func (op *Operation) CompleteInTx(join func(store.Store, store.Transaction) (sto
 	return nil
 }
 
-// discardTx frees the transaction's connection and locks. An abandoned handler cannot join another one later.
+// discardTx releases the transaction's connection and locks. It also marks the attempt as ended, so that an abandoned
+// handler cannot start another transaction.
 func (op *Operation) discardTx(ctx context.Context) {
 	op.mu.Lock()
 	tx := op.tx
@@ -312,10 +316,11 @@ func (op *Operation) OnTxRejected(f func(err error) error) {
 	op.txRejectionToError = f
 }
 
-// mapTxRejection never returns nil: nothing was committed, so the operation must not count as done.
+// mapTxRejection converts a transaction rejection into a handler error. It never returns nil, because nothing was
+// committed and the operation must not be considered complete.
 func mapTxRejection(err error, onRejected func(error) error) (out error) {
-	// ErrAborted, as after a deadlock, is no fault of the handler's writes,
-	// so txRejectionToError must not make it permanent.
+	// ErrAborted (a deadlock, for example) does not mean that the handler's writes are invalid, so do not let the
+	// callback make it permanent.
 	if onRejected == nil || errors.Is(err, store.ErrAborted) {
 		return err
 	}
