@@ -1,5 +1,5 @@
-// Package httpoutcome says what an HTTP response tells about its request's side effect. The middleware reads its
-// handlers' responses with it, and the client reads the server's, so the two cannot disagree.
+// Package httpoutcome determines from an HTTP response whether the request took effect. The middleware and the client
+// both use it to classify responses, so they always agree.
 package httpoutcome
 
 import (
@@ -15,29 +15,29 @@ import (
 // Headers that the middleware sets.
 const (
 	HeaderReplayed = "Idempotent-Replayed"
-	HeaderProblem  = "Idempotency-Problem" // holds the problem's code, whatever the body's format
+	HeaderProblem  = "Idempotency-Problem" // carries the error code regardless of the body's format
 )
 
-// A RequestOutcome says whether a request took effect, as far as its response shows.
+// A RequestOutcome indicates whether a request took effect, judging by its response.
 type RequestOutcome uint8
 
-// The outcomes.
+// Possible values of [RequestOutcome].
 const (
 	Unknown      RequestOutcome = iota // The request may have taken effect.
 	Completed                          // The request took effect.
-	Declined                           // The request had no side effect, and a repeat would get the same response.
-	NotCommitted                       // The request had no side effect, and a repeat may succeed.
-	Redirected                         // The request had no side effect, and belongs at another address.
+	Declined                           // The request had no side effect, and a retry would get the same response.
+	NotCommitted                       // The request had no side effect, and a retry may succeed.
+	Redirected                         // The request had no side effect and should be sent to a different URL.
 )
 
-// A Classification is what [Classify] finds in a response.
+// A Classification is the result of [Classify].
 type Classification struct {
 	Outcome   RequestOutcome
-	Retryable bool // The same request may get a better response soon.
-	Replayed  bool // The server responded from the key's record.
+	Retryable bool // The failure may be transient, so the request is worth retrying.
+	Replayed  bool // The server replayed the response stored for the idempotency key.
 }
 
-// Classify interprets a response. It needs only the start of a long body.
+// Classify determines a request's outcome from its response. If the body is long, a prefix of it is sufficient.
 func Classify(status int, header http.Header, body []byte) Classification {
 	m := classifyStatus(status)
 	if m.Outcome != Completed {
@@ -47,11 +47,11 @@ func Classify(status int, header http.Header, body []byte) Classification {
 		case header.Get("Retry-After") != "", status == http.StatusConflict && isKeyInUseCode(code):
 			// This 4xx is not final. An earlier request with the same key may still be running, and may succeed.
 			m = Classification{Outcome: Unknown, Retryable: true}
-		case code == "older_than_window": // The server may have forgotten the key, and an earlier success with it.
+		case code == "older_than_window": // An earlier request may have succeeded, but its record may have expired.
 			m.Outcome = Unknown
 		}
 		if again, err := strconv.ParseBool(advice); err == nil {
-			// A status that is usually final tells no outcome if the server asks for a retry.
+			// If the server asks for a retry despite a status that is normally final, don't trust the status.
 			if again && !m.Retryable {
 				m.Outcome = Unknown
 			}
@@ -65,7 +65,8 @@ func Classify(status int, header http.Header, body []byte) Classification {
 	return m
 }
 
-// statusClientGone is nginx's and Connect's status for a canceled request. The cancellation may follow the side effect.
+// statusClientGone is the status that nginx and Connect use for a canceled request. The request may have taken effect
+// before it was canceled.
 const statusClientGone = 499
 
 func classifyStatus(status int) Classification {
@@ -92,7 +93,8 @@ func classifyStatus(status int) Classification {
 	return Classification{Outcome: Unknown}
 }
 
-// isKeyInUseCode knows the codes of the middleware, of Stripe, and of Connect and Twirp.
+// isKeyInUseCode reports whether an error code means that another request with the same key is still pending. It
+// recognizes the codes used by our middleware, Stripe, Connect and Twirp.
 func isKeyInUseCode(code string) bool {
 	codes := []string{"request_in_progress", "outcome_pending", "idempotency_key_in_use", "aborted"}
 	return slices.Contains(codes, code)
@@ -107,9 +109,9 @@ func parseRetryHints(h http.Header, text []byte) (code, advice string) {
 	var body struct {
 		Code      string
 		Retryable json.RawMessage
-		Error     struct{ Code string } // Stripe's form
+		Error     struct{ Code string } // Stripe's error format
 	}
-	_ = json.Unmarshal(text, &body) // Other formats give no hints.
+	_ = json.Unmarshal(text, &body) // A body in any other format simply yields no hints.
 	if strings.HasPrefix(h.Get("Content-Type"), "application/problem+json") {
 		advice = string(body.Retryable)
 	}
@@ -117,7 +119,8 @@ func parseRetryHints(h http.Header, text []byte) (code, advice string) {
 		cmp.Or(h.Get("Stripe-Should-Retry"), h.Get("X-Should-Retry"), h.Get("Transient-Error"), advice)
 }
 
-// ParseRetryAfter reads seconds or a date (RFC 9110, section 10.2.3). Anything else counts as 0.
+// ParseRetryAfter returns the delay requested by the Retry-After header, which holds either a number of seconds or a
+// date (RFC 9110, section 10.2.3). It returns 0 if the header is missing or invalid.
 func ParseRetryAfter(h http.Header) time.Duration {
 	text := h.Get("Retry-After")
 	if at, err := http.ParseTime(text); err == nil {
@@ -127,6 +130,6 @@ func ParseRetryAfter(h http.Header) time.Duration {
 		}
 		return max(0, at.Sub(now))
 	}
-	seconds, _ := strconv.ParseInt(text, 10, 32) // A number out of range gives the nearest one in range.
+	seconds, _ := strconv.ParseInt(text, 10, 32) // ParseInt clamps out-of-range values.
 	return time.Duration(max(0, seconds)) * time.Second
 }

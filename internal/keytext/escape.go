@@ -1,9 +1,10 @@
-// Package keytext spells idempotency keys, for the store and for logs.
+// Package keytext encodes idempotency keys for storage and formats them for logs.
 //
-// [Key] and [Tenant] turn any id, such as a field of a message's body, into a valid idempotency key or tenant.
+// [Key] and [Tenant] turn an arbitrary ID, such as a field of a message body, into a valid idempotency key or tenant.
 //
-// A valid text stays as it is. So an id has one spelling, whether it comes from an attribute, a body, an outbox or an
-// operator, and at every further hop. Two ids collide only if one of them spells out the other's digest.
+// Input that is already valid is returned unchanged. An ID therefore maps to the same key whether it comes from an
+// attribute, a body, an outbox or an operator, and no matter how many times it is forwarded. Two IDs collide only if
+// one is exactly the encoded form of the other, digest included.
 //
 // Stored records depend on this encoding, so it must never change.
 package keytext
@@ -19,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Key returns the key for an id. An empty id stays empty.
+// Key converts id to a valid idempotency key. It returns "" if id is empty.
 func Key(id string) string {
 	if id == "" || (store.Key{Operation: "any", ID: id}).Validate() == nil {
 		return id
@@ -27,7 +28,7 @@ func Key(id string) string {
 	return withDigest(id, store.MaxKeyLength)
 }
 
-// Tenant returns the tenant for a name. An empty name stays empty.
+// Tenant converts name to a valid tenant. It returns "" if name is empty.
 func Tenant(name string) string {
 	if (store.Key{Tenant: name, Operation: "any", ID: "any"}).Validate() == nil {
 		return name
@@ -35,9 +36,9 @@ func Tenant(name string) string {
 	return withDigest(name, store.MaxScopeLength)
 }
 
-// withDigest keeps the beginning of a text, with _ for each unusual character, and adds the digest of the whole text.
-// The result is valid, so it stays the same at each further hop. Otherwise a worker that gets both a message and a
-// forwarder's copy would run twice.
+// withDigest returns a prefix of text, with special characters replaced by underscores, followed by a digest of the
+// whole text. The result is itself valid, so encoding it again does not change it. Otherwise a message and a forwarded
+// copy would have different keys, and a worker that received both would run the operation twice.
 func withDigest(text string, limit int) string {
 	sum := sha256.Sum256([]byte(text))
 	end := ".sha256-" + base64.RawURLEncoding.EncodeToString(sum[:])
@@ -50,17 +51,17 @@ func withDigest(text string, limit int) string {
 	return readable[:min(len(readable), limit-len(end))] + end
 }
 
-// EscapeField spells one of several fields so that a comma can join them.
+// EscapeField escapes commas and percent signs so that several fields can be joined with commas unambiguously.
 func EscapeField(text string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(text, "%", "%25"), ",", "%2C")
 }
 
-// FromJSONFields returns a function that makes a key of the fields that the JSON Pointers name.
+// FromJSONFields returns a function that builds a key from the body fields selected by the given JSON Pointers.
 func FromJSONFields(pointers []string) (func(body []byte) (string, error), error) {
 	if len(pointers) == 0 {
 		return nil, errors.New("there is no pointer; name a field, as in /order/id")
 	}
-	if len(pointers) == 1 && pointers[0] == "" { // RFC 6901 names the whole document this way.
+	if len(pointers) == 1 && pointers[0] == "" { // In RFC 6901, the empty pointer refers to the whole document.
 		return fromWholeBody, nil
 	}
 	fields := make([]jsondecode.FieldPointer, len(pointers))
@@ -86,7 +87,8 @@ func FromJSONFields(pointers []string) (func(body []byte) (string, error), error
 	}, nil
 }
 
-// fromWholeBody accepts only JSON. Any other body may be a whole request, and two equal requests would share a key.
+// fromWholeBody derives a key from a body that is a single JSON string or integer. It rejects non-JSON bodies because
+// they may hold an entire request rather than an ID, and two separate but identical requests would then share a key.
 func fromWholeBody(body []byte) (string, error) {
 	id, err := jsondecode.WholeBody().ReadStringOrInteger(body)
 	if errors.Is(err, jsondecode.ErrInvalidJSON) {

@@ -8,11 +8,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file decides how a log line names an operation's key. All lines use it, so that dedupe.Config.LogRawKeys reaches
-// each of them.
+// This file formats idempotency keys for logs. All log lines use these helpers, so that dedupe.Config.LogRawKeys
+// applies consistently.
 
-// LogAttr returns the fields tenant, key_hash and, if raw is set, key. The audit trail uses the same names.
-// They form a group without a name, which handlers inline. A key without an ID has no fields.
+// LogAttr returns the log attributes tenant, key_hash and, if raw is set, key. The audit trail uses the same names. The
+// attributes form an unnamed group, which slog handlers inline. The group is empty if the key has no ID.
 func LogAttr(key store.Key, raw bool) slog.Attr {
 	if key.ID == "" {
 		return slog.GroupAttrs("")
@@ -28,7 +28,7 @@ func LogAttr(key store.Key, raw bool) slog.Attr {
 	return slog.GroupAttrs("", fields...)
 }
 
-// FormatKey names the key in a line that is written without a logger.
+// FormatKey formats the key as plain text, for output that does not go through a logger.
 func FormatKey(key store.Key, raw bool) string {
 	switch {
 	case key.ID == "":
@@ -39,7 +39,8 @@ func FormatKey(key store.Key, raw bool) string {
 	return "key hash " + key.Hash()
 }
 
-// truncateOverlong leaves valid keys and tenants whole. Those of a rejected message can be as large as the message.
+// truncateOverlong truncates s to the maximum key length. Valid keys and tenants are unaffected, but an invalid one
+// from a rejected message can be as large as the message itself.
 func truncateOverlong(s string) string {
 	characters := 0
 	for i := range s {
@@ -53,7 +54,8 @@ func truncateOverlong(s string) string {
 
 type rawKeysContextKey struct{}
 
-// WithRawKeys passes an engine's setting to its Observe callback, which may log but has no access to the engine.
+// WithRawKeys stores an engine's LogRawKeys setting in ctx for the Observe callback, which may log keys but has no
+// access to the engine.
 func WithRawKeys(ctx context.Context, raw bool) context.Context {
 	if RawKeysEnabled(ctx) == raw {
 		return ctx
@@ -61,7 +63,7 @@ func WithRawKeys(ctx context.Context, raw bool) context.Context {
 	return context.WithValue(ctx, rawKeysContextKey{}, raw)
 }
 
-// RawKeysEnabled returns the setting that [WithRawKeys] has passed.
+// RawKeysEnabled returns the setting stored in ctx by [WithRawKeys].
 func RawKeysEnabled(ctx context.Context) bool {
 	raw, _ := ctx.Value(rawKeysContextKey{}).(bool)
 	return raw

@@ -1,7 +1,6 @@
-// Package outboxresend sends the outbox messages that their producer or worker has left unsent.
-// Such messages are stored in an operation's record, and stay there after a crash or a broker outage. outbox.Relay and
-// the reconciler each query the store's index of those records (the list of unsent messages), and pass its keys to a
-// [Resender].
+// Package outboxresend sends outbox messages that a producer or worker failed to send. The messages are stored in the
+// operation's record, so they survive a crash or a broker outage. Both outbox.Relay and the reconciler query the
+// store's index of records with unsent messages and pass the resulting keys to a [Resender].
 package outboxresend
 
 import (
@@ -14,11 +13,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A Resender sends the outbox messages that records still hold. It is safe for concurrent use.
+// A Resender sends the unsent outbox messages stored in records. It is safe for concurrent use.
 //
 // Invariants:
-//   - It takes no lease, and runs no handler. It only sends stored messages, and marks them as sent.
-//   - It reads each record again before it sends, because the list may lag.
+//   - It never takes a lease or runs a handler. It only sends stored messages and marks them as sent.
+//   - It reloads each record before sending, because the index may be stale.
 type Resender struct {
 	engine        *engine.Engine
 	maxKeyTimeout time.Duration
@@ -26,15 +25,15 @@ type Resender struct {
 	attempts      sendAttemptTracker
 }
 
-// A KeySendResult says how the attempt at one key has ended.
+// A KeySendResult is the result of an attempt to send one key's messages.
 type KeySendResult struct {
 	Key    store.Key
-	Record store.Record // as it was before the try; zero if it could not be loaded
+	Record store.Record // the record before the attempt; zero if it could not be loaded
 	Err    error
 }
 
-// New builds a resender. timeout limits reading and sending the messages of one key.
-// observe may be nil. It is called concurrently, for each key that [Resender.SendAll] has tried.
+// New returns a Resender. timeout limits the time spent loading and sending each key's messages. If observe is not nil,
+// it is called, possibly concurrently, for each key that [Resender.SendAll] attempts.
 func New(eng *engine.Engine, timeout time.Duration, observe func(context.Context, KeySendResult)) *Resender {
 	return &Resender{
 		engine: eng, maxKeyTimeout: timeout, onResult: observe,
@@ -42,7 +41,7 @@ func New(eng *engine.Engine, timeout time.Duration, observe func(context.Context
 	}
 }
 
-// UnsentSinceByKey maps each key to the time when it joined the list of unsent messages.
+// UnsentSinceByKey maps each key to the time when it was added to the index of unsent messages.
 type UnsentSinceByKey map[store.Key]time.Time
 
 // Has reports whether the key has unsent messages.
@@ -55,12 +54,12 @@ func (u UnsentSinceByKey) oldestFirst() []store.Key {
 	return slices.SortedFunc(maps.Keys(u), func(a, b store.Key) int { return u[a].Compare(u[b]) })
 }
 
-// DueCutoff returns the time up to which unsent messages are due for a resend. Younger ones are left alone, because
-// their producer may be sending them right now.
+// DueCutoff returns the cutoff time for resending. Messages newer than the cutoff are not yet due, because their
+// producer may still be sending them.
 func (r *Resender) DueCutoff() time.Time {
 	return r.engine.Now().Add(-r.engine.Timeouts().RelayInterval)
 }
 
-// ForgetKeysExcept drops the retry state of keys that no longer have unsent messages, so that it does not grow forever.
-// Pass all keys of the index, or the state of keys that still wait is lost too.
+// ForgetKeysExcept drops the retry state of keys that no longer have unsent messages, to keep memory use bounded. Pass
+// every key in the index, or the state of keys that are still pending will be dropped too.
 func (r *Resender) ForgetKeysExcept(waiting UnsentSinceByKey) { r.attempts.forgetKeysExcept(waiting) }

@@ -16,26 +16,28 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file makes one pass over the records that still hold unsent outbox messages, identified by their keys. It has
-// two problems to solve. Several processes (relays) may work on the same backlog without a lock, and should send few
-// duplicates. And a silent destination, a queue or topic whose sends time out, must not hold up the healthy ones.
+// This file implements a single pass over the keys of records with unsent outbox messages. It has two goals. First,
+// several processes (relays) may work on the same backlog without a lock, and they should send as few duplicates as
+// possible. Second, an unresponsive destination (a queue or topic whose sends time out) must not hold up healthy ones.
 
 const (
 	maxParallelKeys = 8
-	writeTimeout    = 10 * time.Second // on top of a key's timeout, to record which of its messages were sent
+	writeTimeout    = 10 * time.Second // extra time after a key's timeout to record which messages were sent
 )
 
-// A keySelectionStrategy says how a pass picks its next key. A pass only ever moves on to a later order.
+// A keySelectionStrategy determines how a pass picks its next key. A pass can switch to a later strategy in the list
+// below, but never back to an earlier one.
 type keySelectionStrategy int
 
 const (
-	// oldestFirst is the order at the start.
+	// oldestFirst is the initial strategy.
 	oldestFirst keySelectionStrategy = iota
-	// randomOrder follows once somebody else has sent one of the keys. Relays take no lease. In one common order, they
-	// would catch up with each other, and then all send the same keys.
+	// randomOrder is used once another process is found to have sent a key's messages. Relays don't take leases, so if
+	// they all used the same order, they would catch up with each other and send the same messages.
 	randomOrder
-	// leastRecentlyTriedFirst follows once a pass with failures has lasted one timeout. From then on, the pass also
-	// skips the destinations that waste its time. Otherwise old keys with a silent destination would starve all others.
+	// leastRecentlyTriedFirst is used once a pass has had a failure and has been running for keyTimeout. From then on,
+	// the pass also skips stalled destinations. Otherwise old keys with an unresponsive destination would starve all
+	// the others.
 	leastRecentlyTriedFirst
 )
 
@@ -45,14 +47,14 @@ type outboxSendRound struct {
 
 	startedAt     time.Time
 	keyTimeout    time.Duration
-	sendDeadline  time.Time // leaves time to record the last sends before the deadline; zero without a deadline
-	shortDeadline bool      // the deadline leaves no time to begin with the oldest keys
+	sendDeadline  time.Time // the context's deadline minus time to record the last sends; zero if there is none
+	shortDeadline bool      // the deadline is too close to start with oldestFirst
 
 	mu              sync.Mutex
-	otherSenderSeen bool // somebody else has sent one of the keys
-	// the time spent in each destination's failed sends, since its last success
+	otherSenderSeen bool // another process has already sent the messages of one of the keys
+	// failedSendTime is the time spent on failed sends to each destination since its last successful send.
 	failedSendTime map[string]time.Duration
-	failedKeys     int // how many keys have failed
+	failedKeys     int
 	firstErr       error
 }
 
@@ -61,7 +63,7 @@ var (
 	errGoexit             = errors.New("the store ended its goroutine")
 )
 
-// newSendRound fits a pass over so many keys into the time that ctx has left.
+// newSendRound prepares a pass over the given number of keys, adjusting its timeouts to fit ctx's deadline.
 func (r *Resender) newSendRound(ctx context.Context, keys int) *outboxSendRound {
 	p := &outboxSendRound{
 		Resender: r, startedAt: time.Now(), keyTimeout: r.maxKeyTimeout, failedSendTime: map[string]time.Duration{},
@@ -72,9 +74,9 @@ func (r *Resender) newSendRound(ctx context.Context, keys int) *outboxSendRound 
 	}
 	const writeShare = 10
 	p.sendDeadline = deadline.Add(-min(writeTimeout, time.Until(deadline)/writeShare))
-	// A silent destination usually costs two timeouts: one before the pass turns to leastRecentlyTriedFirst, and one to
-	// find that it has stalled. With less than three left, begin in that order,
-	// and keep half of the time for healthy keys.
+	// An unresponsive destination usually costs two timeouts: one before the pass switches to leastRecentlyTriedFirst,
+	// and another to detect the stall. If there is not enough time for three, start with that strategy and reserve half
+	// of the time for healthy keys.
 	left := time.Until(p.sendDeadline)
 	p.shortDeadline = keys > maxParallelKeys && left < 3*r.maxKeyTimeout
 	if p.shortDeadline {
@@ -83,7 +85,8 @@ func (r *Resender) newSendRound(ctx context.Context, keys int) *outboxSendRound 
 	return p
 }
 
-// SendAll tries each key once, until ctx ends. A failing key does not stop the others.
+// SendAll makes one attempt to send each key's messages, stopping early if ctx is done. A failure for one key does not
+// prevent the others from being sent.
 func (r *Resender) SendAll(ctx context.Context, waiting UnsentSinceByKey) (err error) {
 	keys := waiting.oldestFirst()
 	p := r.newSendRound(ctx, len(keys))
@@ -112,7 +115,7 @@ func (r *Resender) SendAll(ctx context.Context, waiting UnsentSinceByKey) (err e
 	return err
 }
 
-// stopReason returns why the pass may begin no further key.
+// stopReason returns an error if the pass is out of time or canceled and must not start another key.
 func (run *outboxSendRound) stopReason(ctx context.Context) error {
 	if !run.sendDeadline.IsZero() && !time.Now().Before(run.sendDeadline) {
 		return context.DeadlineExceeded
@@ -140,7 +143,6 @@ func (run *outboxSendRound) reorderKeys(keys []store.Key, o keySelectionStrategy
 	}
 }
 
-// recordKeyResult records how the attempt at a key has ended.
 func (run *outboxSendRound) recordKeyResult(overtaken bool, err error) {
 	run.mu.Lock()
 	defer run.mu.Unlock()
@@ -154,7 +156,7 @@ func (run *outboxSendRound) recordKeyResult(overtaken bool, err error) {
 	}
 }
 
-// sendMessagesOfKey sends the messages of one key. If skips is set, it leaves out those whose destination has stalled.
+// sendMessagesOfKey sends one key's messages. If skips is set, it skips messages whose destination has stalled.
 func (run *outboxSendRound) sendMessagesOfKey(ctx context.Context, key store.Key, skips bool) {
 	res, overtaken := KeySendResult{Key: key, Err: errGoexit}, false
 	defer func() {
@@ -175,14 +177,14 @@ func (run *outboxSendRound) sendMessagesOfKey(ctx context.Context, key store.Key
 	res.Err = err
 }
 
-// sendInterceptor returns the function that wraps each send of a key.
-// It leaves out what is sent already or would stall.
+// sendInterceptor returns a function that wraps each send for key. The function skips messages that were already sent
+// and, if skips is set, messages whose destination has stalled.
 func (run *outboxSendRound) sendInterceptor(
 	key store.Key, deadline time.Time, skips bool,
 ) engine.OutboxSendInterceptor {
 	return func(ctx context.Context, o store.OutboxMessage, send func(context.Context) error) error {
 		if skips && run.hasStalled(o.To) {
-			return errDestinationStalled // This is no try, so the key keeps its place in the next pass.
+			return errDestinationStalled // Not counted as an attempt, so the key keeps its priority in the next pass.
 		}
 		accepted := run.attempts.recordAttempt(key)
 		if _, done := accepted.Load(o.ID); done {
@@ -207,10 +209,10 @@ func (run *outboxSendRound) sendInterceptor(
 func (run *outboxSendRound) hasStalled(destination string) bool {
 	run.mu.Lock()
 	defer run.mu.Unlock()
-	return run.failedSendTime[destination] >= run.keyTimeout*2/3 // A single timeout is enough, even after a slow load.
+	return run.failedSendTime[destination] >= run.keyTimeout*2/3 // One timeout is enough, even after a slow Load.
 }
 
-// recordDestinationResult records how a send to the destination has ended.
+// recordDestinationResult adds a failed send's duration to the destination's total, or resets the total on success.
 func (run *outboxSendRound) recordDestinationResult(destination string, took time.Duration, err error) {
 	run.mu.Lock()
 	defer run.mu.Unlock()
@@ -221,7 +223,8 @@ func (run *outboxSendRound) recordDestinationResult(destination string, took tim
 	}
 }
 
-// sendAttemptTracker tracks the keys that still wait. It is not stored: losing it costs only a few more copies.
+// sendAttemptTracker tracks send attempts for keys that still have unsent messages. It is kept only in memory, because
+// losing it merely causes a few duplicate sends.
 type sendAttemptTracker struct {
 	mu   sync.Mutex
 	last map[store.Key]*sendAttempt
@@ -229,8 +232,8 @@ type sendAttemptTracker struct {
 
 type sendAttempt struct {
 	attemptedAt time.Time
-	// sentIDs holds the ids of the messages that the Sender has accepted. The record holds them too, but not while
-	// the store is unavailable for writes.
+	// sentIDs holds the IDs of the messages that the Sender has accepted. The record tracks this too, but it cannot be
+	// updated while the store is unavailable for writes.
 	sentIDs sync.Map
 }
 
@@ -240,8 +243,8 @@ func (t *sendAttemptTracker) forgetKeysExcept(waiting UnsentSinceByKey) {
 	maps.DeleteFunc(t.last, func(key store.Key, _ *sendAttempt) bool { return !waiting.Has(key) })
 }
 
-// sortLeastTriedFirst sorts the keys by their last try. Ties are random, so that a short-lived process does not get
-// stuck on the same keys as the one before.
+// sortLeastTriedFirst sorts keys so that the least recently attempted come first. Ties are broken randomly, so that
+// successive short-lived processes don't all get stuck on the same keys.
 func (t *sendAttemptTracker) sortLeastTriedFirst(keys []store.Key) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -256,10 +259,10 @@ func (t *sendAttemptTracker) sortLeastTriedFirst(keys []store.Key) {
 }
 
 func shuffle(keys []store.Key) {
-	rand.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] }) //nolint:gosec // no secret
+	rand.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] }) //nolint:gosec // not for security
 }
 
-// recordAttempt records an attempt at the key, and returns the ids of its accepted messages.
+// recordAttempt records a send attempt for key and returns the IDs of the key's messages that were already accepted.
 func (t *sendAttemptTracker) recordAttempt(key store.Key) (accepted *sync.Map) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

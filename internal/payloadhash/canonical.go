@@ -10,15 +10,17 @@ import (
 	"unicode/utf8"
 )
 
-// A retry may spell the same JSON differently, and must still get the same hash. So the hash covers a canonical form:
-// no white space, sorted members, and one spelling for each string and number. Two settings narrow it. Select picks one
-// part of the body, and Volatile leaves out the fields that change between retries.
+// A retry may serialize the same JSON value differently but must still get the same hash. The hash is therefore
+// computed over a canonical form, which has no whitespace, sorted members, and a single representation of each string
+// and number. Two settings restrict what is hashed: Select picks one part of the body, and Volatile excludes fields
+// that change between retries.
 
-// A jsonCanonicalizer writes the canonical form of one body in a single pass. It builds no tree, so it needs only a
-// small multiple of the body's size.
+// A jsonCanonicalizer produces the canonical form of a body in a single pass. It does not build a parse tree, so its
+// memory use is a small multiple of the body's size.
 //
-// It appends each value to out as it reads it. It takes a value back if that is to be left out, and sorts an object's
-// members when the object ends. names and members are stacks: an object pops its own entries at its end.
+// Each value is appended to out as it is parsed, then removed if it is excluded. An object's members are sorted when
+// its closing brace is reached. The names and members fields are stacks, from which each object pops its own entries
+// when it is closed.
 type jsonCanonicalizer struct {
 	body  []byte
 	pos   int
@@ -27,19 +29,19 @@ type jsonCanonicalizer struct {
 	out     []byte         // canonical text so far
 	names   []byte         // decoded names of all objects that are still open
 	members []objectMember // members of all objects that are still open
-	sortBuf []byte         // for putting members in order
+	sortBuf []byte         // scratch space for sorting members
 
-	ignoredDepth int // how many of the open values are left out of the digest
+	ignoredDepth int // number of enclosing values that are excluded from the digest
 
-	keptValues   int    // scalars and empty containers that were kept
-	selection    []byte // what Select picked
+	keptValues   int    // number of scalars and empty containers kept so far
+	selection    []byte // canonical form of the value matched by Select
 	hasSelection bool
 }
 
 type objectMember struct {
-	bodyOffset         int // in body, for errors
-	nameStart, nameEnd int // in names
-	outStart, outEnd   int // in out; equal if the member was left out
+	bodyOffset         int // offset in body, for error messages
+	nameStart, nameEnd int // range in names
+	outStart, outEnd   int // range in out; empty if the member was dropped
 	dropped            bool
 }
 
@@ -76,7 +78,8 @@ func (j *jsonCanonicalizer) errorAt(at int, reason string) error {
 	return &MalformedBodyError{Offset: at, Reason: reason}
 }
 
-// peek returns the next byte, or 0 at the end. Callers need not tell the end from a NUL byte, which is illegal.
+// peek returns the next byte, or 0 at the end of the body. Callers don't need to distinguish the end from a NUL byte,
+// because NUL is not valid in JSON.
 func (j *jsonCanonicalizer) peek() byte {
 	if j.pos < len(j.body) {
 		return j.body[j.pos]
@@ -103,7 +106,7 @@ func (j *jsonCanonicalizer) parseAndSelect(here jsonPointerCursor) error {
 	if !here.onSelectPath || len(here.remainingSelect) > 0 {
 		return nil
 	}
-	if j.keptValues == values { // every part has one unless it was left out
+	if j.keptValues == values { // Volatile excluded everything in the selection.
 		return j.errorAt(-1, reasonAllVolatile)
 	}
 	// Copy the selection, because the enclosing objects will reorder their members.
@@ -185,8 +188,8 @@ func (j *jsonCanonicalizer) parseArray(here jsonPointerCursor) error {
 	}
 }
 
-// writeComma writes a separator if anything was kept since first. It returns the offset to rewind to if the next item
-// is dropped.
+// writeComma appends a comma unless the container whose contents start at offset first is still empty. It returns the
+// offset to rewind to if the next item is dropped.
 func (j *jsonCanonicalizer) writeComma(first int) int {
 	before := len(j.out)
 	if before > first {
@@ -195,8 +198,8 @@ func (j *jsonCanonicalizer) writeComma(first int) int {
 	return before
 }
 
-// parseItem reads a member's value or an element. It parses dropped items too, because other readers would reject a
-// malformed one.
+// parseItem parses an object member's value or an array element. Dropped items are validated too, because other JSON
+// parsers would reject the body if one of them were malformed.
 func (j *jsonCanonicalizer) parseItem(here, inner jsonPointerCursor, drop bool, before int) error {
 	values, ignoring := j.keptValues, j.ignoredDepth
 	if drop || len(here.remainingSelect) > 0 && !inner.onSelectPath {
@@ -301,9 +304,9 @@ func (j *jsonCanonicalizer) sortMembers(first int, members []objectMember) error
 	return nil
 }
 
-// checkCaseCollisions rejects names that differ only in case. encoding/json decodes them into one field and keeps the
-// last, while the canonical form ignores their order. Names that are both left out don't matter.
-// checkCaseCollisions reorders members.
+// checkCaseCollisions rejects member names that differ only in case, unless both members are dropped. encoding/json
+// decodes such members into the same field and keeps the last one, so their order matters, but the canonical form does
+// not preserve it. As a side effect, checkCaseCollisions reorders members.
 func (j *jsonCanonicalizer) checkCaseCollisions(members []objectMember) error {
 	byName := func(a, b objectMember) int {
 		return compareFolded(j.names[a.nameStart:a.nameEnd], j.names[b.nameStart:b.nameEnd])
@@ -317,7 +320,7 @@ func (j *jsonCanonicalizer) checkCaseCollisions(members []objectMember) error {
 	return nil
 }
 
-// compareFolded orders names, treating two as equal exactly if bytes.EqualFold does.
+// compareFolded compares a and b case-insensitively. It returns 0 if and only if bytes.EqualFold(a, b) is true.
 func compareFolded(a, b []byte) int {
 	for len(a) > 0 && len(b) > 0 {
 		x, n := utf8.DecodeRune(a)
@@ -343,8 +346,8 @@ func foldCase(r rune) rune {
 	}
 }
 
-// scratchBuffers holds buffers that digests reuse.
-// They have a fixed size, so a large body leaves no large buffer behind.
+// scratchBuffers holds buffers that are reused between digest computations. Their size is fixed so that hashing a large
+// body does not leave a large buffer in the pool.
 type scratchBuffers struct {
 	hash    hash.Hash
 	header  [256]byte

@@ -16,37 +16,38 @@ import (
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 )
 
-// Request is the input of a digest. The Digester does not retain it.
+// Request is the input from which a digest is computed. The Digester does not retain it.
 type Request struct {
 	Tenant    string
-	Operation string // the application's name of the operation
+	Operation string // the application-defined operation name
 	Method    string // HTTP only; hashed as is
 	Path      string // HTTP only; hashed as is
-	Body      []byte // nil, empty and the text null are three different requests
+	Body      []byte // a nil body, an empty body and JSON null all have different digests
 }
 
-// Digester turns requests into digests. A digest is stored with an idempotency key, to tell a true duplicate from a
-// different request that reuses the key. Its prefix, the scheme, names the settings that made it, so old records stay
-// comparable after a change if Config.Previous lists their settings. A Digester is immutable and safe for concurrent
-// use.
+// Digester computes request digests. A digest is stored with an idempotency key to distinguish a true duplicate from a
+// different request that reuses the key. Each digest is prefixed with a scheme that identifies the settings used to
+// compute it, so existing records can still be compared after the settings change, provided that Config.Previous lists
+// the old ones. A Digester is immutable and safe for concurrent use.
 type Digester struct {
 	current  *compiledConfig
-	byScheme map[string]*compiledConfig // current and previous ones, by scheme
+	byScheme map[string]*compiledConfig // includes both the current and the previous configs
 }
 
-// compiledConfig is one [fingerprint.Config], checked and compiled. Its scheme begins each digest that it makes.
+// compiledConfig is a validated and compiled [fingerprint.Config]. Every digest it produces is prefixed with its
+// scheme.
 type compiledConfig struct {
 	scheme      string
-	hashesBytes bool            // The body is not read as JSON.
-	fallback    *compiledConfig // for a body that is not JSON; nil if Volatile or Select needs its members
+	hashesBytes bool            // hash the raw body instead of parsing it as JSON
+	fallback    *compiledConfig // used for non-JSON bodies; nil if Volatile or Select is set
 	newHash     func() hash.Hash
-	volatile    *jsonPointerNode // nil if nothing is left out
-	selectPath  []string         // no tokens: the whole body
-	scratchPool sync.Pool        // of *scratchBuffers
+	volatile    *jsonPointerNode // nil if no fields are excluded
+	selectPath  []string         // empty to select the whole body
+	scratchPool sync.Pool        // holds *scratchBuffers
 }
 
-// New returns a Digester for the rules of cfg. It retains none of cfg's slices. Its error lists all problems, including
-// those in Previous.
+// New returns a Digester configured by cfg. It does not retain cfg's slices. If cfg is invalid, the error lists every
+// problem, including those in cfg.Previous.
 func New(cfg fingerprint.Config) (*Digester, error) {
 	d := &Digester{byScheme: map[string]*compiledConfig{}}
 	var problems []error
@@ -61,13 +62,14 @@ func (d *Digester) addConfig(cfg fingerprint.Config, where string, problems *[]e
 	r, err := compileConfig(cfg, where)
 	if err != nil {
 		*problems = append(*problems, err)
-	} else if d.byScheme[r.scheme] == nil { // the first one wins: current rules come before previous ones
+	} else if d.byScheme[r.scheme] == nil { // the first config wins, so the current one takes precedence
 		d.byScheme[r.scheme] = r
 		if r.fallback != nil {
 			d.byScheme[r.fallback.scheme] = r.fallback
 		}
 	}
-	// Most applications learn that they need Volatile when they already have records.
+	// Also register the config without Volatile, because most applications already have records by the time they
+	// discover that they need it.
 	if err == nil && len(cfg.Volatile) > 0 {
 		d.addConfig(fingerprint.Config{Select: cfg.Select, Secret: cfg.Secret, Version: cfg.Version}, where, problems)
 	}
@@ -77,19 +79,18 @@ func (d *Digester) addConfig(cfg fingerprint.Config, where string, problems *[]e
 	return r
 }
 
-// Scheme returns the scheme of the digests that [Digester.Digest] makes. It
-// contains no colon.
+// Scheme returns the scheme of the digests that [Digester.Digest] produces. A scheme never contains a colon.
 func (d *Digester) Scheme() string { return d.current.scheme }
 
-// Digest returns the digest of a request with a JSON body, by the current rules. The error is an
-// [*MalformedBodyError]: the body is at fault, and a retry cannot help.
+// Digest returns the digest of a request with a JSON body, using the current settings. Any error is a
+// [*MalformedBodyError], which means that the body is invalid and retrying will not help.
 func (d *Digester) Digest(r Request) (string, error) { return d.current.digest(r) }
 
-// DigestAnyBody is [Digester.Digest], but hashes the bytes of a body that Digest rejects. Only a full parse can tell,
-// because a Protobuf message may begin like JSON. Bytes have their own scheme, so their digest never equals that of a
-// JSON value.
+// DigestAnyBody is like [Digester.Digest], but falls back to hashing the raw bytes if Digest rejects the body. It
+// attempts a full parse first, because the start of a Protobuf message can look like JSON. Raw bytes have their own
+// scheme, so their digest never equals that of a JSON value.
 //
-// With Volatile or Select it rejects the same bodies as Digest, because bytes have no members to leave out.
+// There is no fallback if Volatile or Select is set, because those settings can be applied only to JSON.
 func (d *Digester) DigestAnyBody(r Request) (string, error) {
 	digest, err := d.current.digest(r)
 	if err != nil && d.current.fallback != nil {
@@ -98,8 +99,8 @@ func (d *Digester) DigestAnyBody(r Request) (string, error) {
 	return digest, err
 }
 
-// DigestWithScheme returns the request's digest under the current or previous rules that scheme names. Use it to
-// compare a request with a stored digest. The error is [ErrUnknownScheme] or an [*MalformedBodyError].
+// DigestWithScheme returns the request's digest using the current or previous settings identified by scheme. Use it to
+// compare a request with a stored digest. Any error wraps [ErrUnknownScheme] or is a [*MalformedBodyError].
 func (d *Digester) DigestWithScheme(scheme string, r Request) (string, error) {
 	known, ok := d.byScheme[scheme]
 	if !ok {
@@ -146,14 +147,14 @@ func (c *compiledConfig) canonicalBody(body []byte, s *scratchBuffers) ([]byte, 
 
 const (
 	maxDepth     = 128      // The parser recurses, so this limit keeps the stack small.
-	maxJSONBytes = 16 << 20 // The parser needs a multiple of this in memory.
+	maxJSONBytes = 16 << 20 // The parser's memory use is a multiple of the body size.
 
 	minSecretBytes   = 16
 	maxVersionLength = 32
 )
 
-// compileConfig checks everything except Previous, and reports all problems at once. It prefixes field names with
-// where, as in config.Previous[0].Select.
+// compileConfig validates and compiles c, ignoring c.Previous, and reports all problems at once. Field names in errors
+// are prefixed with the where argument, as in config.Previous[0].Select.
 func compileConfig(c fingerprint.Config, where string) (*compiledConfig, error) {
 	var problems []error
 	report := func(field string, err error) {
@@ -186,7 +187,7 @@ func compileConfig(c fingerprint.Config, where string) (*compiledConfig, error) 
 }
 
 func checkSecret(secret []byte) error {
-	// An empty secret is most likely a variable that was not set.
+	// Reject an empty but non-nil secret too, since it most likely comes from an unset variable.
 	if secret != nil && len(secret) < minSecretBytes {
 		return fmt.Errorf("has %d bytes; use at least %d random ones, or nil for none", len(secret), minSecretBytes)
 	}
@@ -217,8 +218,8 @@ const (
 	digestSize       = 43
 )
 
-// SchemeOf returns a stored digest's scheme, for use with [Digester.DigestWithScheme]. It returns "" for a string that
-// is not a digest, and DigestWithScheme rejects that.
+// SchemeOf returns the scheme of a stored digest, for use with [Digester.DigestWithScheme]. If the string is not a
+// digest, it returns "", which DigestWithScheme rejects.
 func SchemeOf(digest string) string {
 	scheme, sum, ok := strings.Cut(digest, ":")
 	if !ok || len(sum) != digestSize {
@@ -227,13 +228,13 @@ func SchemeOf(digest string) string {
 	return scheme
 }
 
-// IsHMAC reports whether a digest was made with a secret. Log or export only such digests. Any other can reveal
-// its request to somebody who tries all likely requests.
+// IsHMAC reports whether a digest was computed with a secret. Log or export only such digests, because without a secret
+// an attacker can recover the request by hashing likely candidates.
 func IsHMAC(digest string) bool {
 	return strings.HasPrefix(digest, jsonScheme+"h-") || strings.HasPrefix(digest, bytesScheme+"h-")
 }
 
-// schemeFor adds the settings of c to base, which is jsonScheme or bytesScheme.
+// schemeFor returns the scheme that identifies c's settings. base is either jsonScheme or bytesScheme.
 func schemeFor(c fingerprint.Config, base string) string {
 	s := base
 	if c.Secret != nil {
@@ -248,11 +249,12 @@ func schemeFor(c fingerprint.Config, base string) string {
 	return s
 }
 
-// configHash gives different rules different schemes, even if the application forgot to change Version. Older records
-// then have an unknown scheme instead of looking like key reuse.
+// configHash returns a short hash of c's settings, so that changing them changes the scheme even if the application
+// forgets to update Version. A duplicate of an older request is then reported as an unknown scheme rather than mistaken
+// for key reuse.
 func configHash(c fingerprint.Config) string {
 	pointers := slices.Clone(c.Volatile)
-	slices.Sort(pointers) // their order and repetition mean nothing
+	slices.Sort(pointers) // order and duplicates must not affect the hash
 	pointers = slices.Compact(pointers)
 	text := appendLengthPrefixed(appendLengthPrefixed(nil, tagDomain), c.Select)
 	for _, p := range pointers {
@@ -263,8 +265,8 @@ func configHash(c fingerprint.Config) string {
 	return base64.RawURLEncoding.EncodeToString(h.Sum(nil)[:tagBytes])
 }
 
-// newHashFunc keeps the secret inside a function value, where printing a Digester
-// does not show it.
+// newHashFunc returns a constructor for SHA-256, or for HMAC-SHA-256 if secret is set. The secret is captured in a
+// closure so that printing a Digester does not reveal it.
 func newHashFunc(secret []byte) func() hash.Hash {
 	if secret == nil {
 		return sha256.New
@@ -273,25 +275,24 @@ func newHashFunc(secret []byte) func() hash.Hash {
 	return func() hash.Hash { return hmac.New(sha256.New, own) }
 }
 
-// appendLengthPrefixed puts the length first, so that ("ab", "c") and ("a", "bc") are
-// different bytes.
+// appendLengthPrefixed appends field preceded by its length, so that ("ab", "c") and ("a", "bc") encode differently.
 func appendLengthPrefixed(b []byte, field string) []byte {
 	return append(appendLength(b, len(field)), field...)
 }
 
 func appendLength(b []byte, n int) []byte {
-	return binary.BigEndian.AppendUint64(b, uint64(n)) //nolint:gosec // no length is negative
+	return binary.BigEndian.AppendUint64(b, uint64(n)) //nolint:gosec // a length is never negative
 }
 
-// ErrUnknownScheme is returned by [Digester.DigestWithScheme] for a scheme that is neither current nor previous. It
-// says nothing about the request.
+// ErrUnknownScheme is returned by [Digester.DigestWithScheme] if the scheme matches neither the current settings nor
+// any previous ones. It does not indicate whether the request is a duplicate.
 var ErrUnknownScheme = errors.New("fingerprint: unknown scheme")
 
-// MalformedBodyError says where and why a body was rejected. Its text never contains anything
-// taken from the body, neither values nor member names, so it may be logged.
+// MalformedBodyError describes where and why a body was rejected. Its message is safe to log because it never includes
+// values or member names from the body.
 type MalformedBodyError struct {
 	Offset int    // bytes from the start of the body, or -1 if no position applies
-	Reason string // one of a fixed set of texts
+	Reason string // one of a fixed set of messages
 }
 
 // Error implements error.

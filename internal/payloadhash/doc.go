@@ -1,33 +1,32 @@
-// Package payloadhash computes the digests that package fingerprint describes. They tell a true duplicate from a
-// different request that reuses its idempotency key.
+// Package payloadhash computes the digests described in package fingerprint. They distinguish a true duplicate from a
+// different request that reuses the same idempotency key.
 //
 // A [Digester] is built once from a [fingerprint.Config] and turns a [Request] into a short
 // string that is stored with the record:
 //
 //	1j:fuOrU49O1TKo-7zMAzUCpFGsz_UPZj5ur9mKRpfaVxQ
 //
-// Only the digest is stored, never the body. A Digester is immutable, starts no
-// goroutine, and is safe for concurrent use.
+// Only the digest is stored, never the body. A Digester is immutable, starts no goroutines, and is safe for concurrent
+// use.
 //
 // # What is hashed
 //
-// The hash is SHA-256, or HMAC-SHA-256 where [fingerprint.Config.Secret] is set, over these
-// fields in this order. Each is preceded by its length in bytes as an 8-byte
-// big-endian number, so that no two different requests hash the same bytes:
+// The hash function is SHA-256, or HMAC-SHA-256 if [fingerprint.Config.Secret] is set. Its input starts with the
+// following fields, in order. Each is preceded by its length in bytes as an 8-byte big-endian integer, so that
+// different requests never produce the same input:
 //
 //	"claimonce/fingerprint", scheme, tenant, operation, method, path
 //
-// Then comes the byte 0 if [Request.Body] is nil. Otherwise the byte 1 follows, and the content as one more field. The
-// digest is the scheme, a colon, and the 32 bytes as 43 characters of unpadded base64url (RFC 4648, section 5). It is
-// at most 89 characters, all of them ASCII.
+// These are followed by the byte 0 if [Request.Body] is nil, or else by the byte 1 and the body's content as another
+// length-prefixed field. The digest consists of the scheme, a colon, and the 32-byte hash encoded as 43 characters of
+// unpadded base64url (RFC 4648, section 5). It is at most 89 ASCII characters long.
 //
-// Tenant, operation, method and path are hashed as they are: nothing is folded,
-// trimmed or decoded.
+// The tenant, operation, method and path are hashed verbatim, without case folding, trimming or decoding.
 //
-// The content of a JSON body is its canonical form, and that of any other body is its bytes.
+// For a JSON body, the content is its canonical form. For any other body, it is the raw bytes.
 //
-// Time is linear in the body's size, except for sorting members. Sorting copies an unsorted object at most once for
-// each level of nesting. Memory is a small multiple of the body's size.
+// Apart from sorting members, the running time is linear in the size of the body. Sorting copies an unsorted object at
+// most once per level of nesting. Memory use is a small multiple of the body's size.
 //
 // To implement the digest in another language, use tests/compat/v0.1/fingerprints.json, which lists inputs, canonical
 // forms and digests. An independent program, testdata/reference.py, generated them.
@@ -36,24 +35,20 @@
 //
 // The canonical form is JSON without insignificant white space or a final newline, and follows these rules:
 //
-//   - Members are sorted by name: by the bytes of the name's UTF-8 form, which
-//     is the order of code points. RFC 8785 sorts by UTF-16 code units instead,
-//     which differs for characters beyond U+FFFF. Elements of arrays keep their
-//     order.
-//   - Numbers are exact decimals of any length and never pass through a float:
-//     the digits without zeros at either end, then, unless it is zero, "e" and
-//     the power of ten that they are multiplied by. 4200, 4200.0 and 4.2e3 are
-//     42e2; 0.001 is 1e-3; 10 is 1e1; 7 is 7. Zero is 0, whatever its sign and
-//     exponent. 9007199254740993 keeps its last digit.
-//   - Strings are compared by their characters, however they are spelled: the
-//     escapes \/ and \u003c equal the literals. They are written as RFC 8785
-//     writes them: \" and \\, then \b \t \n \f \r, \u and four lower-case hex digits for the
-//     other characters below U+0020, and everything else literally.
-//   - There is no Unicode normalization: composed and decomposed letters are
-//     different strings, and may both be members of one object.
+//   - Members are sorted by the UTF-8 bytes of their names, which is the same as code point order. RFC 8785 sorts by
+//     UTF-16 code units instead, which differs for characters beyond U+FFFF. Array elements keep their order.
+//   - Numbers are exact decimals of any length and are never converted to floating point. A number is written as its
+//     digits without leading or trailing zeros, followed by "e" and the base-10 exponent unless the exponent is zero.
+//     4200, 4200.0 and 4.2e3 become 42e2; 0.001 becomes 1e-3; 10 becomes 1e1; 7 stays 7. Zero is always 0, regardless
+//     of sign and exponent. 9007199254740993 keeps its last digit.
+//   - Strings are compared after unescaping, so \/ and \u003c equal the literal characters. They are written as in RFC
+//     8785: \" \\ \b \t \n \f \r for those characters, \u and four lowercase hex digits for any other character below
+//     U+0020, and everything else literally.
+//   - There is no Unicode normalization: composed and decomposed letters are different strings, and both may be used as
+//     member names in the same object.
 //
-// Two readers of one message must never see different requests. So input that parsers disagree about does not count as
-// JSON:
+// Two parsers must never read the same message as different requests, so input that parsers disagree about is not
+// accepted as JSON:
 //
 //   - a member name that occurs twice in an object, however it is escaped;
 //   - two names in an object that differ only in case (by Unicode simple case folding, as in encoding/json),
@@ -61,19 +56,19 @@
 //   - invalid UTF-8, half a surrogate pair, or a byte order mark;
 //   - anything but white space after the value.
 //
-// The limits are ±1,000 for a number's power of ten, 128 levels of nesting, and 16 MiB.
+// A number's exponent is limited to ±1,000, nesting to 128 levels, and the body to 16 MiB.
 //
 // # Schemes
 //
-// The scheme in front of the colon names the rules that a digest was made by:
+// The scheme, which precedes the colon, identifies the settings that were used to compute the digest:
 //
 //	scheme  = "1" format [ "h" ] [ "-" tag ] [ "." version ]
 //	format  = "j" / "r"               ; JSON, raw bytes
-//	tag     = 8 base64url characters  ; of Volatile, Select, Secret; absent if none is set
+//	tag     = 8 base64url characters  ; hash of Volatile, Select, Secret; absent if none is set
 //	version = 1 to 32 of A-Z a-z 0-9 _ -
 //
-// The 1 is the version of the algorithm, and h means that a secret is in use. Always compare a request under the rules
-// of the stored record:
+// The 1 is the version of the algorithm, and h means that a secret is in use. Always compare a request using the scheme
+// of the stored digest:
 //
 //	digest, err := d.DigestWithScheme(payloadhash.SchemeOf(stored), request)
 //	if err != nil {

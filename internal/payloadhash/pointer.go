@@ -7,13 +7,13 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
 )
 
-// Two settings say, as JSON Pointers, which parts of a body count when two requests are compared. Select picks the one
-// part to hash. Volatile leaves out the fields that change between retries, such as a timestamp. This file checks those
-// pointers, and matches them while the body is parsed.
+// Two settings use JSON Pointers to specify which parts of a body matter when requests are compared. Select picks the
+// part to hash, and Volatile excludes fields that change between retries, such as a timestamp. This file validates
+// those pointers and matches them against the body as it is parsed.
 
 const wildcard = "*"
 
-// jsonPointerNode is one step of the pointers in Volatile, merged into a tree.
+// jsonPointerNode is a node in a trie of the Volatile pointers, keyed by path segment.
 type jsonPointerNode struct {
 	drop     bool // a pointer ends here
 	children map[string]*jsonPointerNode
@@ -34,21 +34,21 @@ func (n *jsonPointerNode) insert(tokens []string) *jsonPointerNode {
 
 // jsonPointerCursor is the parser's position relative to the Volatile and Select pointers.
 type jsonPointerCursor struct {
-	volatile        []*jsonPointerNode // pointers that lead here; several, because * and a name can both match
-	remainingSelect []string           // what is left of Select
-	onSelectPath    bool               // Select leads here
+	volatile        []*jsonPointerNode // trie nodes that match this position; both * and a name can match
+	remainingSelect []string           // segments of Select that have not been matched yet
+	onSelectPath    bool               // the path so far matches Select
 }
 
 func (p jsonPointerCursor) matchesNoPointer() bool { return len(p.volatile) == 0 && !p.onSelectPath }
 
-// descend returns the cursor of a member or element, and whether it is left out.
+// descend returns the cursor for the member or element named by token, and reports whether Volatile excludes it.
 func (p jsonPointerCursor) descend(token []byte) (jsonPointerCursor, bool) {
 	var inner jsonPointerCursor
 	for _, n := range p.volatile {
 		named := n.children[string(token)]
 		every := n.children[wildcard]
 		if named == every {
-			every = nil // a member that is really named *
+			every = nil // the member is literally named "*"
 		}
 		for _, next := range [...]*jsonPointerNode{named, every} {
 			switch {
@@ -75,7 +75,8 @@ func parseSelectPointer(pointer string) ([]string, error) {
 	return tokens, err
 }
 
-// parseVolatilePointers also rejects pointers that would leave out everything or that lie outside Select.
+// parseVolatilePointers splits a Volatile pointer into tokens. It rejects a pointer that would exclude everything or
+// that points outside the selected part of the body.
 func parseVolatilePointers(pointer string, selected []string) ([]string, error) {
 	tokens, err := jsondecode.ParsePointer(pointer)
 	if err != nil {

@@ -7,9 +7,9 @@ import (
 	"unicode/utf8"
 )
 
-// This file gives each JSON string and number one spelling, so that equal values such as 4200 and 4200.0 hash the same.
+// This file canonicalizes JSON strings and numbers, so that equal values such as 4200 and 4200.0 have the same hash.
 
-// parseString reads a string value into out. It borrows the end of names, the buffer of object keys, for decoding.
+// parseString parses a string value and appends it to j.out. It uses the end of j.names as scratch space for decoding.
 func (j *jsonCanonicalizer) parseString() error {
 	mark := len(j.names)
 	if err := j.decodeString(); err != nil {
@@ -20,7 +20,7 @@ func (j *jsonCanonicalizer) parseString() error {
 	return nil
 }
 
-// decodeString reads a string and appends its characters to names.
+// decodeString parses a string and appends its unescaped contents to j.names.
 func (j *jsonCanonicalizer) decodeString() error {
 	j.pos++ // the opening quote
 	for {
@@ -90,7 +90,7 @@ func (j *jsonCanonicalizer) parseUnicodeEscape() error {
 	}
 	j.pos += 6
 	if utf16.IsSurrogate(r) {
-		// Decoders replace half a pair with U+FFFD, which would make different strings equal.
+		// Reject unpaired surrogates. Decoders replace them with U+FFFD, which would make different strings equal.
 		second, ok := parseHex4(j.body[j.pos:])
 		r = utf16.DecodeRune(r, second)
 		if !ok || r == utf8.RuneError {
@@ -124,8 +124,7 @@ func parseHex4(s []byte) (rune, bool) {
 	return r, true
 }
 
-// appendQuoted appends text, which is valid UTF-8, as RFC 8785, section 3.2.2.2 writes
-// strings.
+// appendQuoted appends text, which must be valid UTF-8, as a JSON string in the format of RFC 8785, section 3.2.2.2.
 func appendQuoted(dst, text []byte) []byte {
 	const hex = "0123456789abcdef"
 	dst = append(dst, '"')
@@ -159,13 +158,13 @@ func appendQuoted(dst, text []byte) []byte {
 
 const (
 	maxExponent = 1_000
-	// Exponents are capped here. The cap exceeds maxJSONBytes, so no fraction can bring a capped number back into
-	// range.
+	// exponentCap is the value at which parseExponent stops accumulating digits. It exceeds maxJSONBytes, so no
+	// fractional part can be long enough to bring a capped exponent back into range.
 	exponentCap = 1 << 40
 )
 
-// parseNumber reads a number into out: digits without zeros at either end, and a
-// power of ten. Nothing is expanded, so 1e999999999 costs its eleven bytes.
+// parseNumber parses a number and appends it to j.out as significant digits and a base-10 exponent. The exponent is
+// never expanded, so a number such as 1e999999999 is cheap to parse.
 func (j *jsonCanonicalizer) parseNumber() error {
 	start := j.pos
 	negative := j.peek() == '-'
@@ -207,7 +206,7 @@ func (j *jsonCanonicalizer) writeDecimal(start int, negative bool, whole, fracti
 	for len(j.out) > digits && j.out[len(j.out)-1] == '0' {
 		j.out = j.out[:len(j.out)-1]
 	}
-	if len(j.out) == digits { // zero, whatever its sign and exponent
+	if len(j.out) == digits { // zero is always written as 0, regardless of sign and exponent
 		j.out = append(j.out[:mark], '0')
 		return nil
 	}

@@ -7,21 +7,21 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file says who may go on with the work of another worker. That worker may be another version of the program,
-// with another recovery or handler. It may also belong to another reconcile group (the workers that may look up each
-// other's outcomes), and pay at another provider.
+// This file contains the rules for taking over another worker's operation. The other worker may have run a different
+// version of the program, with a different recovery or handler. It may also use a different provider and belong to a
+// different reconcile group (a set of workers that may look up each other's outcomes).
 //
-// The record holds what the rules need to tell them apart: its Recovery, and Downstream.KeyExpiresAt. The latter is set
-// if a rerun relies on the provider to recognize its idempotency key (the downstream key), and says when the provider
-// may forget it.
+// The rules detect such differences from two fields of the record, Recovery and Downstream.KeyExpiresAt. The latter is
+// the time when the provider may forget the idempotency key (the downstream key). It is set only if a rerun relies on
+// the provider recognizing that key.
 
-// A codedReason has a code for rules and tools, and a text for operators.
+// A codedReason pairs a machine-readable reason code with a message for operators.
 type codedReason struct {
 	code store.ReasonCode
 	text string
 }
 
-// The texts of the reasons that keep a claim from running. Those that the guides explain repeat their code.
+// Messages that explain why a claim was not allowed to run. Those covered in the guides start with their reason code.
 const (
 	reasonKeyExpired     = "the provider may have forgotten an earlier attempt"
 	reasonKeyNotReliedOn = "key_not_relied_on: only its key protects an earlier attempt, " +
@@ -33,29 +33,29 @@ const (
 		"deploy that again, or allow a retry if the present handler has the same steps"
 )
 
-// reliesOnDownstreamKey reports whether only the provider's memory of a key keeps a rerun from repeating a side effect.
-// MayHaveUnrecordedEffect says that an earlier attempt may have had a side effect that the record does not
-// show as completed.
+// reliesOnDownstreamKey reports whether an earlier attempt may have had an unrecorded side effect, and a rerun depends
+// on the provider recognizing the idempotency key to avoid duplicating it.
 func reliesOnDownstreamKey(rec *store.Record) bool {
 	return rec.MayHaveUnrecordedEffect() && !rec.Downstream.KeyExpiresAt.IsZero()
 }
 
-// PreventsRepeat reports whether no claim can repeat what an unfinished operation may have done. Either the claim makes
-// the outcome unknown, or it sends the same key, and only while the provider remembers that key.
+// PreventsRepeat reports whether the record of an unfinished operation guarantees that no claim will duplicate a
+// possible side effect. That holds if a claim would either mark the outcome unknown, or retry with the same key while
+// the provider still remembers it.
 func PreventsRepeat(rec *store.Record) bool {
 	if rec.State == store.StateInProgress {
-		// Only Rerun repeats an interrupted step, and only AtLeastOnce does so without relying on its key.
+		// Only the Rerun mode retries an interrupted step, and only AtLeastOnce does so without relying on the key.
 		return rec.Recovery.Mode != store.Rerun || !rec.Downstream.KeyExpiresAt.IsZero()
 	}
 	return rec.State == store.StateRetryable && reliesOnDownstreamKey(rec)
 }
 
-// checkProviderWillDedupe says why the provider might not recognize this claim's request as a repeat: it may have
-// forgotten the key, or the new worker's recovery no longer promises that it honors keys. It returns the zero reason if
-// the key protects the request, or if the request needs no protection.
+// checkProviderWillDedupe returns the reason why the provider might not recognize this claim's request as a duplicate:
+// either it may have forgotten the key, or the new worker's recovery no longer assumes that it honors keys. It returns
+// the zero value if the request is protected by the key or needs no protection.
 func (m *stateMachine) checkProviderWillDedupe(rec *store.Record, e Claim) codedReason {
-	// A recovery may rely on keys for some steps, and on lookups for others. That helps only if the record names the
-	// interrupted step. Otherwise the new handler may begin with a different step, which no key protects.
+	// A recovery may rely on keys for some steps and on lookups for others. A step's key helps only if the record shows
+	// which step was interrupted. Otherwise the new handler might start with a different step that no key protects.
 	stepReliesOnKey := e.StepReliesOnKey && interruptedStepIndex(rec) >= 0
 	switch {
 	case m.downstreamKeyExpired(rec.MayHaveUnrecordedEffect()):
@@ -67,15 +67,15 @@ func (m *stateMachine) checkProviderWillDedupe(rec *store.Record, e Claim) coded
 	return codedReason{}
 }
 
-// checkHandlerCompatible says why this claim's handler must not run over the steps that were started.
-// It returns the zero reason if the handler may run.
+// checkHandlerCompatible returns the reason why this claim's handler cannot safely resume from the recorded steps, or
+// the zero value if it can.
 //
-// A retry skips a completed step only if its handler asks for it through dedupe.Step. A consumer.Job never does, and
-// would repeat the side effect. A plain handler, whose recovery does not require steps, may or may not. That shows only
-// afterwards, so it may follow only another plain handler.
+// A retry skips a completed step only if the handler runs it through dedupe.Step. A consumer.Job never does, so it
+// would repeat the side effect. A plain handler (one whose recovery does not require steps) might, but there is no way
+// to know before it runs, so it may take over only from another plain handler.
 func checkHandlerCompatible(rec *store.Record, e Claim) codedReason {
 	switch {
-	// No step has completed (Partial) or was left without a definite result, so there is none to repeat.
+	// There are no completed or interrupted steps that the handler could repeat.
 	case !rec.Partial() && interruptedStepIndex(rec) < 0:
 		return codedReason{}
 	case e.IsJob:
@@ -86,13 +86,13 @@ func checkHandlerCompatible(rec *store.Record, e Claim) codedReason {
 	return codedReason{}
 }
 
-// deferToOtherWorkerVersion rejects a claim, and leaves the operation to another version of the worker,
-// as in a rolling deploy.
-// The attempt counts, so the operation reaches an operator if no such worker comes.
+// deferToOtherWorkerVersion rejects a claim so that a different version of the worker can run the operation, for
+// example during a rolling deploy. The attempt is counted, so that an operator is eventually alerted if no such worker
+// takes over.
 func (m *stateMachine) deferToOtherWorkerVersion(next *store.Record, why codedReason) Decision {
 	next.Retry.Attempt++
 	d := m.retryOrExhaust(next, why.text, 0).withReasonCode(why.code)
-	// Attempts are left. The new count is written, but the caller must learn that it did not get the claim.
+	// If attempts remain, write the new count but tell the caller that its claim was rejected.
 	if d.Outcome == outcome.Applied {
 		d.Outcome = outcome.NotAllowed
 		d.RejectReason = why.text
@@ -100,20 +100,20 @@ func (m *stateMachine) deferToOtherWorkerVersion(next *store.Record, why codedRe
 	return d
 }
 
-// CanReconcile reports whether a reconciler of group may resolve the record's interrupted step.
-// reliesOnKey says that its resolution relies on the step's key, and needs no lookup.
+// CanReconcile reports whether a reconciler in the given group may resolve the record's interrupted step. reliesOnKey
+// indicates that the reconciler relies on the step's idempotency key instead of a lookup.
 //
-// The lookup function of another group may know another provider, and would truthfully find nothing.
-// The kind of recovery must match too. A provider does not deduplicate by a key that was sent only as a searchable
+// The group must match because another group's lookup function may query a different provider and find nothing there.
+// The kind of recovery must match too: a provider does not deduplicate by a key that was sent only as a searchable
 // reference, and a lookup may not find a key that was sent only as an idempotency key.
 func CanReconcile(rec *store.Record, group string, reliesOnKey bool) bool {
 	recordReliesOnKey := !rec.Downstream.KeyExpiresAt.IsZero()
 	return rec.Recovery.ReconcileGroup == group && recordReliesOnKey == reliesOnKey
 }
 
-// IsSingleStepOperation reports whether the interrupted step is all that the operation consists of. Only then may a
-// reconciler complete it: any other handler has code after its step.
-// A consumer.Call has one step, but after a rollback it can meet the steps of a longer handler.
+// IsSingleStepOperation reports whether the operation consists solely of the interrupted step. A reconciler may
+// complete only such operations, because any other handler has code to run after the step. Checking for a consumer.Call
+// is not enough: after a rollback, its record may contain steps written by a multi-step handler.
 func IsSingleStepOperation(rec *store.Record) bool {
 	return rec.Recovery.HandlerKind == store.HandlerCall &&
 		len(rec.Steps) == 1 && rec.Steps[0].Name == rec.Key.Operation
@@ -134,22 +134,23 @@ func WasPlainHandlerRejected(rec *store.Record) bool {
 	return rec.ReasonCode == store.ReasonStepsNotVouchedFor
 }
 
-// ProviderMayNotDedupe reports whether a claim has made the outcome unknown, because the provider might not have
-// recognized another run as a repeat.
+// ProviderMayNotDedupe reports whether a claim marked the outcome unknown because the provider might not have
+// recognized a retry as a duplicate.
 func ProviderMayNotDedupe(rec *store.Record) bool {
 	return rec.ReasonCode == store.ReasonKeyNotReliedOn || rec.ReasonCode == store.ReasonKeyExpired
 }
 
-// downstreamKeyExpired reports whether the provider may have forgotten the key of an attempt that may have had a side
-// effect. The expiry stored in the record counts too, because a later deploy may have a longer key TTL, or none.
+// downstreamKeyExpired reports whether an attempt may have had a side effect and the provider may since have forgotten
+// its key. It checks the stored expiry as well as the configured key TTL, because a deploy may have increased or
+// removed the TTL.
 func (m *stateMachine) downstreamKeyExpired(mayHaveEffect bool) bool {
 	over := func(t time.Time) bool { return !t.IsZero() && m.laterNow.After(t) }
 	return mayHaveEffect && (over(m.rec.Downstream.KeyExpiresAt) ||
 		over(m.downstreamKeyExpiry(m.rec.Retry.FirstAttemptAt)))
 }
 
-// downstreamKeyExpiry returns until when the caller's provider remembers a key that it first saw at t.
-// It is zero if the caller does not rely on keys.
+// downstreamKeyExpiry returns the time when the provider may forget a key that it first saw at t. It returns the zero
+// time if the caller does not rely on keys.
 func (m *stateMachine) downstreamKeyExpiry(t time.Time) time.Time {
 	if m.DownstreamKeyTTL <= 0 || t.IsZero() {
 		return time.Time{}
@@ -157,8 +158,8 @@ func (m *stateMachine) downstreamKeyExpiry(t time.Time) time.Time {
 	return t.Add(m.DownstreamKeyTTL).Truncate(time.Millisecond)
 }
 
-// stepKeyExpiry returns until when the provider remembers the key of a step that begins now. It is for recoveries that
-// rely on keys for some steps, and on lookups for others. It is zero for a step with a lookup.
+// stepKeyExpiry returns the time when the provider may forget the key of a step that starts now, or the zero time if
+// the step uses a lookup. It is needed for recoveries that rely on keys for some steps and on lookups for others.
 func (m *stateMachine) stepKeyExpiry(e StartStep) time.Time {
 	if e.KeyTTL <= 0 {
 		return time.Time{}

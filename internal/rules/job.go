@@ -7,21 +7,23 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file has the rules for a repeatable job, which is a consumer.Job under AtLeastOnce. Its application says that a
-// repeat does no harm, so nobody has to find out whether an attempt took effect. If it keeps failing, or fails
-// permanently, it is exhausted: its message becomes a dead letter, and any other message with its key runs it again.
+// This file contains the rules for repeatable jobs, that is, a consumer.Job under AtLeastOnce. The application has
+// declared such a job safe to repeat, so there is no need to find out whether an attempt took effect. A job that keeps
+// failing, or fails permanently, becomes exhausted: its message is dead-lettered, and any other message with the same
+// key runs it again.
 //
-// The record's Recovery.Mode cannot identify such a job: it is Rerun under SameKey too, and each claim overwrites it.
-// So the first claim sets Recovery.RepeatableJob, and a claim by any other handler or recovery clears it permanently.
+// Recovery.Mode is not enough to identify such a job, because SameKey also uses Rerun and every claim overwrites the
+// mode. Instead, the first claim sets Recovery.RepeatableJob, and a claim with any other kind of handler or recovery
+// clears it permanently.
 
-// isRepeatableJob tells AtLeastOnce from SameKey by HandlerKind. HandlerPlain means that the recovery does not require
-// side effects to be inside dedupe.Step, and SameKey always requires that.
+// isRepeatableJob reports whether the claim is for a consumer.Job under AtLeastOnce. SameKey has the same Mode, but it
+// requires side effects to be inside dedupe.Step, so its HandlerKind is never HandlerPlain.
 func (c Claim) isRepeatableJob() bool {
 	return c.IsJob && c.Mode == store.Rerun && c.HandlerKind == store.HandlerPlain
 }
 
-// terminateJob ends a repeatable job that gives up although it may have had a side effect. Its state is "terminated",
-// because "failed" would promise that nothing happened. The reason code keeps the possible side effect.
+// terminateJob ends a repeatable job that gave up after a possible side effect. It uses StateTerminated because
+// StateFailed would guarantee that nothing happened. The reason code records that a side effect is possible.
 func (m *stateMachine) terminateJob(next *store.Record, reason string) Decision {
 	return m.decideWrite(m.toTerminated(next, reason), outcome.Applied).withReasonCode(store.ReasonJobGivenUp)
 }
@@ -36,24 +38,28 @@ func (r Rules) hasAttemptsLeft(rec *store.Record) bool {
 	return rec.Retry.Attempt < r.MaxAttempts || r.UnlimitedJobAttempts && rec.IsRepeatableJob()
 }
 
-// applyPaymentRules is for a claim that is no repeatable job. It takes the job's exemptions from the record.
+// applyPaymentRules removes a record's repeatable-job status, so that the stricter rules for payments apply. It is
+// called when the record is claimed by anything other than a repeatable job.
 func applyPaymentRules(next *store.Record) {
 	if next.IsRepeatableJob() {
-		clearOutage(next) // The job's outage has no date in the attention index, so the next failure starts a new one.
+		clearOutage(next) // A job's outage is not in the attention index, so let the next failure start a new one.
 	}
 	next.Recovery.RepeatableJob = false
 }
 
-// unlistJob keeps an unfinished repeatable job out of the attention index, and lets its record expire. Its message is
-// in the queue or in the dead-letter queue, so no record has to remind anybody of it. Every write passes through here.
+// unlistJob keeps an unfinished repeatable job out of the attention index and lets its record expire. The job's message
+// is still in the queue or the dead-letter queue, so the record is not needed as a reminder. It is called for every
+// write.
 //
-// A job whose outcome is or was unknown needs attention until it ends, because its handler has asked for an operator.
+// The exception is a job whose outcome has ever been unknown. Its handler asked for an operator, so it needs attention
+// until it finishes.
 func (m *stateMachine) unlistJob(next *store.Record) {
 	wasUnknown := next.Attention.Reasons&store.AttentionUnknown != 0
 	switch {
 	case next.IsRepeatableJob() && !next.Terminal() && !wasUnknown:
 		next.Attention = store.Attention{}
-		// A running job cannot expire: the window is longer than a lease, and each renewal moves the expiry.
+		// A running job's record cannot expire, because the window is longer than a lease and every renewal extends the
+		// expiry.
 		next.ExpiresAt = m.recordExpiresAt(next)
 	case next.State == store.StateInProgress:
 		next.ExpiresAt = time.Time{}

@@ -7,21 +7,22 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file keeps an operator from overtaking a slow provider. Under Lookup and Void, a request can take maxLatency to
-// show in the provider's search. Until then "not found" proves nothing, so no operator may allow a retry. A termination
-// still stops the operation, because it may be fraudulent, but leaves the outcome of its last request open.
+// This file prevents an operator from ruling out a side effect before a slow provider can report it. Under Lookup and
+// Void, a request can take up to maxLatency to appear in the provider's search results. Until then, "not found" proves
+// nothing, so an operator may not allow a retry. The operator can still terminate the operation, since it may be
+// fraudulent, but the outcome of its last request then remains unknown.
 //
-// A reconciler waits by its own setting instead of the stored one, so that a deploy can correct a typo. It also
-// stores that setting, because an operator's tools know only the record.
+// A reconciler uses its configured maxLatency rather than the stored one, so that a deploy can fix a mistyped value. It
+// also writes that value to the record, because the operator tools have no other way to learn it.
 
 const rejectTooEarly = "its last request may still take effect, so a search that finds nothing does not count"
 
 // maxAlertDelay keeps a mistyped maxLatency from hiding a record from operators.
 const maxAlertDelay = 24 * time.Hour
 
-// SearchableAt returns the time after which the provider's search shows the record's last request. It is zero if the
-// recovery has no maxLatency, or if no request lacks its response. A retryable record has no such request: under Lookup
-// and Void, it would be unknown.
+// SearchableAt returns the time after which the record's last request will be visible in the provider's search results.
+// It returns the zero time if the recovery has no maxLatency or there is no unanswered request. A retryable record
+// never has one, because under Lookup and Void an unanswered request makes the record unknown.
 func (r Rules) SearchableAt(rec *store.Record) time.Time {
 	inStep := rec.State == store.StateInProgress && hasStartedStep(rec)
 	unanswered := inStep || rec.State == store.StateUnknown || IsTerminatedEarly(rec)
@@ -36,9 +37,9 @@ func (r Rules) IsTooEarlyToSearch(rec *store.Record, at time.Time) bool {
 	return !at.Truncate(time.Millisecond).After(r.SearchableAt(rec))
 }
 
-// correctMaxLatency stores the setting of a reconciler of the record's own group. A longer wait is always safe. A
-// shorter one must come from a process that started after the claim, so that the old version in a rolling deploy does
-// not undo the new one's value.
+// correctMaxLatency updates the stored maxLatency to the value configured on a reconciler in the record's group.
+// Increasing it is always safe. Only a process that started after the claim may decrease it, so that during a rolling
+// deploy the old version does not overwrite the new version's value.
 func (m *stateMachine) correctMaxLatency(e BeginReconcile) Decision {
 	stored, configured := m.rec.Recovery.MaxLatency, e.MaxLatency.Truncate(time.Millisecond)
 	switch {
@@ -56,15 +57,15 @@ func (m *stateMachine) correctMaxLatency(e BeginReconcile) Decision {
 	return m.decideWrite(next, outcome.Applied)
 }
 
-// AlertAt returns when to call an operator to a record. That is when a search begins to count, but at most a day after
-// the end of its lease.
+// AlertAt returns the time at which to alert an operator about a record. This is when a search at the provider becomes
+// reliable, but no later than a day after the record's lease expires.
 func AlertAt(rec *store.Record, searchableAt time.Time) time.Time {
 	since := rec.Lease.LockedUntil
 	return since.Add(min(max(searchableAt.Sub(since), 0), maxAlertDelay))
 }
 
-// IsTerminatedEarly reports whether an operator has terminated the record before [Rules.SearchableAt], and nobody has
-// supplied the outcome of its last request since. No other terminal record has UnknownEffect.
+// IsTerminatedEarly reports whether an operator terminated the record before [Rules.SearchableAt] and the outcome of
+// its last request is still unresolved. These are the only terminal records that have UnknownEffect set.
 func IsTerminatedEarly(rec *store.Record) bool {
 	return rec.State == store.StateTerminated && rec.MayHaveUnrecordedEffect()
 }
@@ -75,14 +76,15 @@ func (m *stateMachine) rejectUntilSearchable() Decision {
 	return d
 }
 
-// overtakesSearch reports whether an operator says "it did not happen" before anybody can know that.
+// overtakesSearch reports whether e is an operator's decision that would rule out a side effect before a search at the
+// provider can confirm that there was none.
 func (m *stateMachine) overtakesSearch(e Resolve) bool {
 	deniesEffect := e.To == store.StateTerminated || e.To == store.StateRetryable && !e.StepTookEffect
 	return e.Operator != "" && deniesEffect && (e.OnlyStops || m.IsTooEarlyToSearch(m.rec, m.now))
 }
 
-// terminateEarly ends the operation, but keeps what an unknown outcome keeps: the interrupted step, the need for
-// attention, and the record itself.
+// terminateEarly terminates the operation without resolving its outcome. As with any unknown outcome, the record keeps
+// its interrupted step, needs attention, and does not expire.
 func (m *stateMachine) terminateEarly(e Resolve) Decision {
 	next := m.toTerminated(cloneRecord(m.rec), e.Reason)
 	next.EndedBy = e.Operator
@@ -95,13 +97,14 @@ func (m *stateMachine) terminateEarly(e Resolve) Decision {
 	return m.decideWrite(next, outcome.Applied)
 }
 
-// confirmsTermination reports whether an operator supplies the outcome that an early termination has left open.
+// confirmsTermination reports whether e is an operator's resolution of the outcome that an early termination left
+// unknown.
 func confirmsTermination(rec *store.Record, e Resolve) bool {
 	return IsTerminatedEarly(rec) && e.Operator != "" && (e.To == store.StateTerminated || e.StepTookEffect)
 }
 
-// confirmTermination records that outcome. The operation stays terminated even if its step took effect, because the
-// later steps must not run.
+// confirmTermination records the outcome of an operation that was terminated early. The operation stays terminated even
+// if its step took effect, because the later steps must not run.
 func (m *stateMachine) confirmTermination(e Resolve) Decision {
 	next := cloneRecord(m.rec)
 	next.EndedBy = e.Operator
@@ -112,8 +115,8 @@ func (m *stateMachine) confirmTermination(e Resolve) Decision {
 	return m.decideWrite(m.clearDoubtOfTerminated(next), outcome.Applied)
 }
 
-// clearDoubtOfTerminated turns an early termination into an ordinary one. It ends now, because an export of the
-// earlier period has left it out as unfinished.
+// clearDoubtOfTerminated turns an early termination into an ordinary one. It moves EndedAt to the current time, because
+// an export covering the original time would have skipped the record as unfinished.
 func (m *stateMachine) clearDoubtOfTerminated(next *store.Record) *store.Record {
 	resetInterruptedStep(next)
 	next.EndedAt = m.laterNow

@@ -6,32 +6,36 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file has the rules for an operation whose provider is unavailable. One response cannot tell an outage from a
-// request that will always fail. Only time can, so the record has a clock for that: UnavailableSince. At first,
-// failures don't count toward MaxAttempts. If they go on, the record needs attention, and later they count again.
+// This file contains the rules for an operation whose provider is unavailable. A single response cannot distinguish an
+// outage from a request that will always fail, so the record keeps an outage clock, UnavailableSince. At first,
+// failures don't count toward MaxAttempts. If they continue, the record is flagged as needing attention, and eventually
+// they start to count again.
 //
-// The clock starts at the first Unavailable. Other errors do not stop it, or they could hide the operation. It stops
-//   - when the operation gets further: a step ends, or the operation does;
-//   - when it joins that list for another reason, because its attempts are used up or its outcome is unknown;
-//   - when an operator decides;
-//   - when its message returns after a whole day.
+// The clock starts at the first Unavailable error. Other errors don't reset it, because they could then keep the
+// operation from ever being flagged. The clock is cleared when:
+//   - the operation makes progress, that is, a step or the whole operation finishes;
+//   - the record needs attention for another reason, because it ran out of attempts or its outcome is unknown;
+//   - an operator resolves or overrides the record;
+//   - the message is redelivered after a full day without attempts.
 //
 // AttentionUnavailable is set only while the clock runs.
 
 const (
 	// OutageAttentionAfter is how long an outage may last before the operation needs attention.
 	OutageAttentionAfter = 4 * time.Hour
-	// OutageGracePeriod is how long an outage costs no attempt.
+	// OutageGracePeriod is how long an outage may last before failures start to count toward MaxAttempts.
 	OutageGracePeriod = 24 * time.Hour
 )
 
-// IsLongOutage reports whether the provider has been unavailable for so long that the operation needs attention.
-// It does not check AttentionUnavailable, because nothing may have written the record since that time.
+// IsLongOutage reports whether the provider has been unavailable long enough for the operation to need attention. It
+// does not rely on the AttentionUnavailable flag, because the record may not have been written since the threshold was
+// reached.
 func IsLongOutage(rec *store.Record, now time.Time) bool {
 	return !rec.Retry.UnavailableSince.IsZero() && !now.Before(rec.Retry.UnavailableSince.Add(OutageAttentionAfter))
 }
 
-// startOutageClock starts the clock unless it runs. It reports whether this failure still costs no attempt.
+// startOutageClock records the start of an outage unless one is already in progress. It reports whether the outage is
+// still in its grace period, during which failures don't count toward MaxAttempts.
 func (m *stateMachine) startOutageClock(next *store.Record) (free bool) {
 	if next.Retry.UnavailableSince.IsZero() {
 		next.Retry.UnavailableSince = m.now
@@ -43,11 +47,11 @@ func inOutageGracePeriod(rec *store.Record, now time.Time) bool {
 	return rec.Retry.UnavailableSince.IsZero() || now.Before(rec.Retry.UnavailableSince.Add(OutageGracePeriod))
 }
 
-// scheduleOutageAttention sets the date at which a retryable record in an outage needs attention, and stores that
-// reason once that date has come.
+// scheduleOutageAttention sets the time at which a retryable record will need attention because of an outage. Once that
+// time has passed, it also sets AttentionUnavailable.
 //
-// The date is stored in advance, so that the list shows the record even if no further attempt comes.
-// Later failures do not move it, so the list shows how long the operation has waited for an operator.
+// The time is stored in advance so that the attention index lists the record even if there are no further attempts.
+// Later failures don't change it, so it shows how long the operation has been waiting for an operator.
 func (m *stateMachine) scheduleOutageAttention(next *store.Record) {
 	due := next.Retry.UnavailableSince.Add(OutageAttentionAfter)
 	switch {
@@ -55,13 +59,14 @@ func (m *stateMachine) scheduleOutageAttention(next *store.Record) {
 	case IsLongOutage(next, m.now):
 		next.Attention.Reasons |= store.AttentionUnavailable
 		next.Attention.At = due
-	// Only a record that needs no attention yet gets the future date, which would hide one that does.
+	// Don't set a future time on a record that already needs attention, because that would hide it until then.
 	case next.Attention.Reasons == 0:
 		next.Attention.At = due
 	}
 }
 
-// clearOutage stops the clock. The record stops needing attention, unless it has another reason too.
+// clearOutage clears the record's outage state. The record no longer needs attention unless it is also flagged for
+// another reason.
 func clearOutage(next *store.Record) {
 	if next.Retry.UnavailableSince.IsZero() {
 		return
@@ -73,8 +78,9 @@ func clearOutage(next *store.Record) {
 	}
 }
 
-// clearStaleOutage stops the clock if nothing has tried the operation for a day. No delay lasts that long, so the
-// message was probably redriven after the broker had dead-lettered it. The next failure belongs to another outage.
+// clearStaleOutage clears the outage state if the operation has not been attempted for a day. No retry delay is that
+// long, so the message was probably dead-lettered by the broker and then redriven. The next failure is treated as a new
+// outage.
 func (m *stateMachine) clearStaleOutage(next *store.Record) {
 	if m.now.After(next.Lease.HeartbeatAt.Add(OutageGracePeriod)) {
 		clearOutage(next)

@@ -8,13 +8,15 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file has the rules for an operator who overrules a record: to allow a retry, to replace a wrong result, or to
-// drop unsent outbox messages. The last part marks outbox messages as sent.
+// This file contains the rules for operator overrides, such as allowing a retry, replacing an incorrect result, or
+// dropping unsent outbox messages. It also contains the rules for marking outbox messages as sent.
 //
-// A retry must choose its downstream keys, the idempotency keys that go to the provider. They stay the same if nobody
-// knows whether an earlier attempt has paid, so that the provider can deduplicate. Otherwise they change.
+// When an operator allows a retry, the rules choose its downstream keys (the idempotency keys sent to the provider). If
+// an earlier attempt may have paid, the keys stay the same so that the provider can deduplicate the request. Otherwise
+// the retry gets new keys.
 
-// applyOperatorOverride carries out an operator's decision. None applies while the owner is presumed alive.
+// applyOperatorOverride applies an operator's override. Overrides are rejected while the record's owner is presumed
+// alive.
 func (m *stateMachine) applyOperatorOverride(e OperatorOverride) Decision {
 	switch {
 	case e.Action == ActionImport:
@@ -27,7 +29,7 @@ func (m *stateMachine) applyOperatorOverride(e OperatorOverride) Decision {
 		return m.allowRetry(e)
 	case e.Action == ActionCorrectResult:
 		return m.correctResult(e)
-	case e.Action == ActionDropMessages && m.rec.HasUnsentMessages(): // They were sent by hand, or are unwanted.
+	case e.Action == ActionDropMessages && m.rec.HasUnsentMessages(): // They were sent manually or are unwanted.
 		return m.decideWrite(m.markOutboxDrained(cloneRecord(m.rec)), outcome.Applied)
 	case e.Action == ActionDropMessages:
 		return m.reject("it has no unsent messages")
@@ -35,7 +37,7 @@ func (m *stateMachine) applyOperatorOverride(e OperatorOverride) Decision {
 	return m.reject("there is no such action")
 }
 
-// stampDecidedAt dates an operator's write, so that a bulk decision based on an earlier listing cannot undo it.
+// stampDecidedAt timestamps an operator's write, so that a bulk decision based on an earlier listing cannot undo it.
 func (m *stateMachine) stampDecidedAt(operator string, d Decision) Decision {
 	if d.Write && operator != "" {
 		d.Next.DecidedAt = m.laterNow
@@ -53,26 +55,28 @@ func (m *stateMachine) correctResult(e OperatorOverride) Decision {
 	// Outbox messages are stored inside the result, so replacing it would lose them.
 	case m.rec.HasUnsentMessages():
 		return m.reject("its messages are not sent yet; wait for that, or drop them")
-	// The handler has kept its result, such as a one-time token, out of the store. An operator must not put it there.
+	// The handler chose not to store its result (a one-time token, for example), so an operator must not store one
+	// either.
 	case m.rec.Result != nil && m.rec.Result.Replay != store.ReplayStored:
 		return m.reject("its handler forbids storing the result")
 	}
 	next := clearResult(cloneRecord(m.rec))
 	if m.rec.Outbox.Count > 0 {
-		// The sent messages go with the old result. A late repeat of the owner's completion must not bring them back.
+		// The sent messages are discarded with the old result. Replace the owner token so that a delayed retry of the
+		// owner's Complete cannot restore them.
 		next.Lease.Owner = e.NewOwner
 	}
 	return m.decideWrite(m.toCompleted(next, e.Result), outcome.Applied)
 }
 
-// MaxLostKeyRotations is how often we assume that a record had changed its downstream keys before a restore lost it. If
-// an operator imports that operation again and allows a retry, the retry skips so many keys, or the provider might
-// repeat an old response. A higher number would make "claimonce compare", which matches a provider's statement to
-// records, derive many more keys.
+// MaxLostKeyRotations is the maximum number of times that a record lost in a restore is assumed to have rotated its
+// downstream keys. If an operator reimports the operation and allows a retry, the retry skips that many keys so that
+// the provider does not replay an old response. A higher value would force "claimonce compare", which matches a
+// provider's statement against the records, to derive many more keys.
 const MaxLostKeyRotations = 4
 
-// allowRetry begins a new series of attempts. NewOwner is a token that no worker holds, so a late result
-// from the last claim's owner is rejected.
+// allowRetry gives the operation a fresh set of attempts. It replaces the owner token with e.NewOwner, which no worker
+// holds, so that a late result from the previous owner is rejected.
 func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	if m.rec.State == store.StateCompleted {
 		return m.reject(terminalRejectReason(m.rec))
@@ -84,60 +88,63 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	clearOutage(next)
 	// The record is failed or terminated, and none of its steps has completed.
 	if m.rec.Terminal() && !m.rec.Partial() && !IsTerminatedEarly(m.rec) {
-		dropAllSteps(next) // None of them took effect, and the new run would only repeat their declines.
+		dropAllSteps(next) // No step took effect, and keeping them would only replay their declines.
 	}
-	// Nobody knows how the last attempt ended: a record in progress gets here only with an expired lease. It still
-	// needs attention until the operation ends.
+	// In both of these states the outcome of the last attempt is unknown (an in-progress record gets here only if its
+	// lease has expired), so the record needs attention until the operation finishes.
 	if m.rec.State == store.StateUnknown || m.rec.State == store.StateInProgress {
 		next.Attention.Reasons |= store.AttentionUnknown
 	}
-	// Unless the side effects are known, UnknownEffect must be set. It keeps a later decline from ending the record as
-	// failed, which would promise that nothing happened. UnknownEffectResolved still counts as UnknownEffect: the
-	// operator has found no side effect, but a request may be in flight.
+	// Unless all side effects are known, set UnknownEffect so that a later decline cannot move the record to
+	// StateFailed, which guarantees that nothing happened. UnknownEffectResolved means that the operator found no side
+	// effect, but a request may still be in flight.
 	if effectsAreKnown(m.rec) {
 		rotateDownstreamKeys(next)
 	} else {
-		// The keys stay, because the provider's memory prevents a second side effect.
+		// Keep the same keys so that the provider can deduplicate the retry.
 		next.UnknownEffect = store.UnknownEffectResolved
 	}
 	next.Lease.Owner = e.NewOwner
 	next.Retry = store.Retry{Restarts: next.Retry.Restarts + 1}
 	next.Downstream.KeyExpiresAt = time.Time{}
-	// The last claim was rejected because a newly deployed handler might not know the recorded steps, and would repeat
-	// them. By allowing the retry, the operator confirms that it does, so checkHandlerCompatible must now let it run.
+	// The last claim was rejected because a newly deployed handler might lack the recorded steps and repeat their side
+	// effects. By allowing the retry, the operator confirms that the handler has those steps, so checkHandlerCompatible
+	// must now let it run.
 	if WasPlainHandlerRejected(m.rec) {
-		next.Recovery.HandlerKind = store.HandlerPlain // the new handler's kind, which need not use steps
+		next.Recovery.HandlerKind = store.HandlerPlain // match the new handler's kind
 	}
 	return m.decideWrite(m.toRetryable(next, e.Reason, 0), outcome.Applied)
 }
 
 // effectsAreKnown reports whether the record rules out any side effect beyond its completed steps.
 func effectsAreKnown(rec *store.Record) bool {
-	// Ending a record clears UnknownEffect, unless it is terminated early. For a job that was terminated although an
-	// attempt may have taken effect, the reason code keeps that fact, and EndedInDoubt reads it.
+	// UnknownEffect is cleared when a record becomes terminal, unless it is terminated early. If a job was terminated
+	// after a possible side effect, that is recorded in the reason code instead, which EndedInDoubt checks.
 	if rec.Terminal() {
 		return !EndedInDoubt(rec) && !IsTerminatedEarly(rec)
 	}
 	return rec.State == store.StateRetryable && !rec.MayHaveUnrecordedEffect()
 }
 
-// rotateDownstreamKeys gives the steps new downstream keys, because the provider would repeat its old responses.
+// rotateDownstreamKeys gives the steps new downstream keys, because the provider would replay its earlier responses for
+// the old ones.
 func rotateDownstreamKeys(next *store.Record) {
-	if next.Imported { // It may stand for a lost record, which may have used the next keys.
+	if next.Imported { // An import may replace a lost record that had already rotated its keys.
 		next.Downstream.KeyEpoch = max(next.Downstream.KeyEpoch, MaxLostKeyRotations)
 	}
 	next.Downstream.KeyEpoch++
 	resetOrDoubtInterruptedStep(next)
 	if last := len(next.Steps) - 1; last >= 0 && next.Steps[last].State == store.StepDeclined {
-		// Try the declined call again. That is safe only for the last step: a later one may have compensated for it.
+		// Retry the declined step. This is safe only for the last step, because otherwise a later step may already have
+		// compensated for the decline.
 		resetStep(&next.Steps[last])
 	}
 }
 
-// markOutboxDrained records that no outbox message waits any more, so that the record can expire.
+// markOutboxDrained records that no outbox messages are left to send, which allows the record to expire.
 func (m *stateMachine) markOutboxDrained(next *store.Record) *store.Record {
 	next.Outbox.SentAt = m.now
-	next.Outbox.Indexed = false // It leaves the store's index of unsent messages.
+	next.Outbox.Indexed = false // Remove the record from the index of unsent messages.
 	next.Attention.At = time.Time{}
 	trimTerminalRecord(next)
 	// A record has no expiry while its messages are unsent.
@@ -147,7 +154,7 @@ func (m *stateMachine) markOutboxDrained(next *store.Record) *store.Record {
 	return next
 }
 
-// markOutboxSent records that the messages were sent, unless the record belongs to another run by now.
+// markOutboxSent records that the outbox messages were sent, unless the record now has a different owner.
 func (m *stateMachine) markOutboxSent(e MarkOutboxSent) Decision {
 	switch {
 	case m.isRecordAbsent() || m.rec.State != store.StateCompleted || !m.isOwner(e.Owner):
@@ -160,7 +167,8 @@ func (m *stateMachine) markOutboxSent(e MarkOutboxSent) Decision {
 	return m.decideWrite(m.markOutboxDrained(cloneRecord(m.rec)), outcome.Applied)
 }
 
-// markMessagesAccepted marks single messages, so that one broken destination does not flood the others with copies.
+// markMessagesAccepted marks individual messages as sent, so that retries for one failing destination don't flood the
+// others with duplicates.
 func (m *stateMachine) markMessagesAccepted(positions []int) Decision {
 	next, news := cloneRecord(m.rec), false
 	if next.Result == nil {
