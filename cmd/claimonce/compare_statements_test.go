@@ -81,7 +81,7 @@ func TestCompareSucceedsOnlyIfItHasCheckedEverything(t *testing.T) {
 		{"the same, by ids", allPaid + "9,,in_transit,\n", nightly + " --reference=", exitRejected, "in_transit"},
 		{"another column for the status", allPaid, twoDays + " --paid note=", exitRejected, "status=paid"},
 		{"no status at all", "id,reference,Stand,note\n" + rowA + rowsBC, twoDays, exitRejected, "the column that"},
-		{"any status", allPaid, twoDays + " --paid status=*", exitFailed, "name each value"},
+		{"any status", allPaid, twoDays + " --paid status=*", exitFailed, "list each value"},
 		{"all keys are paid", allPaid, restored, exitOK, "a\nb\nc\n"},
 		{"an outdated statement", short, restored, exitRejected, "outdated"},
 	})
@@ -181,13 +181,13 @@ func TestCompareReadsFootersButNoFileThatWasCutShort(t *testing.T) {
 		{"cut between rows", headerRow + rowA, nightly, exitDiscrepancies, "missing "},
 		{"cut in the first cell", allPaid + "700", nightly, exitFailed, "cut short"},
 		{"cut in the last cell", allPaid + "9,,paid,re", nightly, exitFailed, "cut short"},
-		{"cut in a key, and saved", allPaid + "70000009,0b0e\n", nightly, exitFailed, "it has 2 cells"},
-		{"cut after a key, and saved", allPaid + "9,<a>\n", nightly, exitFailed, "it has 2 cells"},
-		{"shifted over the edge", allPaid + "9,1,<a>,paid,x\n", nightly, exitFailed, "it has 5 cells"},
+		{"cut in a key, and saved", allPaid + "70000009,0b0e\n", nightly, exitFailed, "the row has 2 cells"},
+		{"cut after a key, and saved", allPaid + "9,<a>\n", nightly, exitFailed, "the row has 2 cells"},
+		{"shifted over the edge", allPaid + "9,1,<a>,paid,x\n", nightly, exitFailed, "the row has 5 cells"},
 		{"shifted right", allPaid + "9,1,<a>,paid,\n", nightly, exitRejected, "line 5"},
 		{"shifted left", allPaid + "<a>,paid,x\n", nightly, exitRejected, "line 5"},
-		{"a section below", allPaid + "Returns\nclosed,70000001\n", nightly, exitRejected, "don't fit the header"},
-		{"a section above", "Returns\nclosed,70000001\n" + allPaid, nightly, exitRejected, "don't fit the header"},
+		{"a section below", allPaid + "Returns\nclosed,70000001\n", nightly, exitRejected, "don't match the header"},
+		{"a section above", "Returns\nclosed,70000001\n" + allPaid, nightly, exitRejected, "don't match the header"},
 	})
 }
 

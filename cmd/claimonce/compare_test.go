@@ -104,13 +104,13 @@ func TestCompareRejectsBadInputBeforeItScans(t *testing.T) {
 			{"- --id= --reference=", "specify a column", exitUsage},
 			{"- --from 2000-01-02 --to 2000-01-02", "the following day", exitUsage},
 			{"- --from 2000-01-02T10:00:00", "is not a time", exitUsage},
-			{"- --paid id", "a column and a value", exitUsage},
+			{"- --paid id", "column=value pair", exitUsage},
 			{"-" + keys, "--step refund", exitUsage},
 			{"- --step refund --from 2000-01-02" + keys, "cannot be used with --keys", exitUsage},
 			{"- --step refund --keys " + h.file("keys.txt", "order-1\n"), "would count as paid", exitUsage},
 			{"- --step refund --declined ID=1" + keys, "in both", exitUsage},
 			{"- --step refund --paid id=1 --keys " + h.file("bad.txt", "a\nb c\n"), "line 2", exitFailed},
-			{h.file("cut.csv", "reference,id\na1,1\na2\n"), "line 3: it has 1 cells", exitFailed},
+			{h.file("cut.csv", "reference,id\na1,1\na2\n"), "line 3: the row has 1 cells", exitFailed},
 		} {
 			if out := h.does("compare -o refund "+c.flags, c.code); !strings.Contains(out, c.want) {
 				t.Errorf("%s: got %s, want %q", c.flags, out, c.want)

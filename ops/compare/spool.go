@@ -47,7 +47,7 @@ func (s *diskSpillList[T]) createFile() {
 
 func (s *diskSpillList[T]) setError(err error) {
 	if err != nil && s.err == nil {
-		s.err = fmt.Errorf("compare: a temporary file failed; set TMPDIR to a directory with free space: %w", err)
+		s.err = fmt.Errorf("compare: cannot use temporary file; set TMPDIR to a directory with free space: %w", err)
 	}
 }
 

@@ -434,7 +434,7 @@ func (idx *statementIndex) unclearLineProblems() (problems []string, unclassifie
 	slices.Sort(idx.conflicts)
 	problems = slices.Concat(
 		describeProblemLocations("classify as paid, declined, returned or ignored", cells),
-		describeProblemLocations("these lines name a payment, but don't fit the header; "+
+		describeProblemLocations("these lines mention a payment but don't match the header; "+
 			"ask the provider what they mean", texts),
 		describeProblemLocations("these lines share an id or have none, so one may be a second payment or a return; "+
 			"ask the provider, and see docs/runbooks.md#statement-lines-share-an-id", idx.conflicts))

@@ -47,14 +47,14 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case c.csrf.Check(r) != nil:
 		http.Error(w, "This request came from another site. Nothing was changed.", http.StatusForbidden)
 	case c.session != nil && !c.session.authenticate(w, r):
-		http.Error(w, "Open the address that the console printed. It works once: "+
+		http.Error(w, "Open the URL that the console printed. It works only once, so "+
 			"restart the console to sign in another browser.", http.StatusUnauthorized)
 	case c.session != nil && r.URL.Query().Has("token"):
 		redirect(w, "./")
 	case r.URL.Path == "": // Relative links work only if the prefix is followed by a slash.
 		prefix, _, _ := strings.Cut(r.RequestURI, "?")
 		if strings.HasSuffix(prefix, "/") {
-			http.Error(w, "Give http.StripPrefix the prefix without its last slash.", http.StatusInternalServerError)
+			http.Error(w, "Remove the trailing slash from the StripPrefix argument.", http.StatusInternalServerError)
 			return
 		}
 		redirect(w, "./"+path.Base(prefix)+"/")

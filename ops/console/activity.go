@@ -195,7 +195,7 @@ func outcomeTotalsFor(entries []audit.Entry) (totals []outcomeTotal) {
 			add(s, description)
 		}
 	}
-	add(dedupe.StateCompleted, "ran to the end")
+	add(dedupe.StateCompleted, "ran to completion")
 	add(dedupe.StateDeclined, "completed anyway")
 	add(dedupe.StateRetryable, "may run again")
 	addIfSeen(dedupe.StateExhausted, "need a redrive")

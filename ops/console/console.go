@@ -76,7 +76,7 @@ func (cfg Config) validate() error {
 	}
 	for _, host := range cfg.Hosts {
 		if hostName(host) == "" || strings.ContainsAny(host, "/* ") {
-			errs = append(errs, fmt.Errorf("%q in Hosts is no host name: write it like admin.example.com", host))
+			errs = append(errs, fmt.Errorf("%q in Hosts is not a host name such as admin.example.com", host))
 		}
 	}
 	if cfg.Client != nil {
@@ -88,9 +88,9 @@ func (cfg Config) validate() error {
 func (cfg Config) validateQueueRouting() (errs []error) {
 	for _, name := range slices.Sorted(maps.Keys(cfg.Client.Routing)) {
 		if cfg.Client.Queues[name] == nil {
-			errs = append(errs, fmt.Errorf("the name %q is in Client.Routing: use it in Client.Queues too", name))
+			errs = append(errs, fmt.Errorf("queue %q is in Client.Routing but missing from Client.Queues", name))
 		} else if err := triage.CheckRouting(cfg.routingOf(name)); err != nil {
-			errs = append(errs, fmt.Errorf("the Routing of %q: %w", name, err))
+			errs = append(errs, fmt.Errorf("invalid Routing for %q: %w", name, err))
 		}
 	}
 	return errs

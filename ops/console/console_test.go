@@ -68,7 +68,7 @@ func TestWorksUnderAnyPrefixWithoutJavaScript(t *testing.T) {
 func TestNewNamesEveryWrongSetting(t *testing.T) {
 	t.Parallel()
 	_, err := console.New(console.Config{Hosts: []string{"https://admin.example.com"}})
-	for _, want := range []string{"set Client", "set Authenticate", "is no host name"} {
+	for _, want := range []string{"set Client", "set Authenticate", "is not a host name"} {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
@@ -77,8 +77,8 @@ func TestNewNamesEveryWrongSetting(t *testing.T) {
 
 func TestADedupeClientAloneGivesAReadOnlyConsoleForThisMachine(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
-		w.OpenPage("").WantHTML("read-only", "cannot tell whether workers run").
-			Click("order-17").WantHTML("You may not decide", "A worker claimed it", "reads no audit table").
+		w.OpenPage("").WantHTML("read-only", "cannot tell whether workers are running").
+			Click("order-17").WantHTML("You may not decide", "A worker claimed it", "has no audit table").
 			Click("Dead letters").WantHTML("No queue is configured").
 			Click("Decisions").WantHTML("reads no audit table")
 		proxied := w.OpenPage("").SendRequest("GET", "", nil, func(r *http.Request) {

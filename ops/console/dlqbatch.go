@@ -167,7 +167,7 @@ func describeUnread(batch *triage.DeadLetterBatch) string {
 	case batch.Unread == 0:
 		return ""
 	case len(batch.DeadLetters) >= maxDeadLetters:
-		return read + "The console shows no more at a time."
+		return read + "The console cannot show more than that at once."
 	}
 	return read + "Another console or command may hold the rest. After a redrive, the count can lag by a minute."
 }

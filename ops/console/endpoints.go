@@ -104,7 +104,7 @@ func (c *Console) authorize(r *http.Request, required Permissions) (authorizedRe
 		return authorizedRequest{}, httpStatusError{http.StatusUnauthorized, "You are not signed in."}
 	}
 	if !user.can(View | required) {
-		err = httpStatusError{http.StatusForbidden, "You lack permission to do this. Nothing was changed."}
+		err = httpStatusError{http.StatusForbidden, "You do not have permission to do this. Nothing was changed."}
 	} else if r.ParseForm() != nil {
 		err = httpStatusError{http.StatusBadRequest, "The form is malformed or too large. Nothing was changed."}
 	}
@@ -216,7 +216,7 @@ func (c *Console) render(w http.ResponseWriter, r *http.Request, user User, p pa
 	}
 	var body bytes.Buffer
 	if err := c.templates.ExecuteTemplate(&body, p.template+".html", data); err != nil {
-		c.cfg.Logger.ErrorContext(r.Context(), "console: page failed", "err", err)
+		c.cfg.Logger.ErrorContext(r.Context(), "console: failed to render page", "err", err)
 		http.Error(w, "The page could not be rendered. See the console's log.", http.StatusInternalServerError)
 		return
 	}

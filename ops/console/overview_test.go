@@ -76,12 +76,12 @@ func taken(r *store.Record) {
 func TestNoFalseAllClear(t *testing.T) {
 	t.Parallel()
 	for want, change := range map[string]func(*testEnv){
-		"Cannot tell":             func(w *testEnv) { w.Store.ListErr = consoletest.ErrDown },
-		"Could not be read":       func(w *testEnv) { w.Store.LoadErr = consoletest.ErrDown },
-		"Cannot count":            func(w *testEnv) { w.Queue.DepthErr = consoletest.ErrDown },
-		"none is in flight":       func(w *testEnv) { w.Queue.Waiting = 240 },
-		"whether workers run":     func(w *testEnv) { w.Queue.Waiting, w.Queue.InFlight = 240, -1 }, // Kafka
-		"1 dead letter needs you": func(w *testEnv) { w.Queue.AddDeadLetters("order-18") },
+		"Cannot tell":                 func(w *testEnv) { w.Store.ListErr = consoletest.ErrDown },
+		"Could not be read":           func(w *testEnv) { w.Store.LoadErr = consoletest.ErrDown },
+		"Cannot count":                func(w *testEnv) { w.Queue.DepthErr = consoletest.ErrDown },
+		"none is in flight":           func(w *testEnv) { w.Queue.Waiting = 240 },
+		"whether workers are running": func(w *testEnv) { w.Queue.Waiting, w.Queue.InFlight = 240, -1 }, // Kafka
+		"1 dead letter needs you":     func(w *testEnv) { w.Queue.AddDeadLetters("order-18") },
 		"1 operation needs you": func(w *testEnv) {
 			w.EditRecord("order-17", func(r *store.Record) { r.Reconcile.Until = time.Now() })
 		},
@@ -205,7 +205,8 @@ func TestUnsentMessagesAppearOnceTheRelayIsLate(t *testing.T) {
 		w.OpenPage("").WantHTML("Nothing needs you")
 		for range 2 {
 			pass(10 * time.Second)
-			w.OpenPage("").WantHTML("1 operation needs you", "Enqueued, messages not sent", "a relay runs", "order-17")
+			w.OpenPage("").WantHTML("1 operation needs you", "Enqueued, messages not sent",
+				"relay is running", "order-17")
 		}
 		basetest.WantEqual(t, "loads", w.Store.Loads.Load(), 1)
 		wantUntouched(t, w)

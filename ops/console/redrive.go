@@ -104,7 +104,7 @@ func (c *Console) addRedriveToForm(f *actionConfirmationForm, user User, dlq *re
 		row.Consequence = triage.ConsequenceLookup + l.TrailingWarnings()
 	}
 	if l.Destination != dlq.batch.Destination { // The dead letters come from more than one topic.
-		row.Consequence = "it goes to " + l.Destination + "; " + row.Consequence
+		row.Consequence = "the message goes to " + l.Destination + "; " + row.Consequence
 	}
 	f.addWarning(l.Precondition)
 	f.addWarning(l.SharedTopicWarning())
@@ -117,7 +117,7 @@ func (c *Console) addRedriveToForm(f *actionConfirmationForm, user User, dlq *re
 	case !c.cfg.RequireApproval || !l.CanPayAgain:
 	case p != nil && !p.isProposedBy(user) && user.can(Decide):
 		f.Button = "Approve and redrive"
-		row.Consequence = "You approve the proposal of " + p.By.Name + ". " + capitalize(row.Consequence)
+		row.Consequence = "You are approving a proposal by " + p.By.Name + ". " + capitalize(row.Consequence)
 		row.execute = func(ctx context.Context, by triage.Actor) rowActionResult {
 			by.Reason += " (" + p.proposerAuditNote() + ")"
 			return send(ctx, by)
@@ -153,7 +153,7 @@ func (c *Console) redriveOne(
 	ctx context.Context, dlq *receivedDLQBatch, l deadLetter, by triage.Actor,
 ) rowActionResult {
 	key := l.Record.Key
-	changed := skippedRowResult(key, "Its record has changed since the poll. Poll for messages again.")
+	changed := skippedRowResult(key, "The record has changed since the poll. Poll for messages again.")
 	switch rec, err := c.loadRecord(ctx, key.StoreID()); {
 	case err != nil && !errors.Is(err, triage.ErrNotFound):
 		return rowResultFromError(key, "", err)
@@ -165,9 +165,9 @@ func (c *Console) redriveOne(
 		return changed
 	}
 	if triage.ConcernsOneDeadLetter(err) {
-		return skippedRowResult(key, "It stays in the dead-letter queue: "+err.Error())
+		return skippedRowResult(key, "The message stays in the dead-letter queue: "+err.Error())
 	}
-	result := rowResultFromError(key, "It is back in the queue for a worker to take.", err)
+	result := rowResultFromError(key, "The message is back in the queue for a worker to process.", err)
 	if result.Tone != toneBad {
 		dlq.deadLetters = slices.DeleteFunc(dlq.deadLetters, func(held deadLetter) bool {
 			return held.RowID == l.RowID
@@ -179,7 +179,7 @@ func (c *Console) redriveOne(
 	if len(dlq.deadLetters) == 0 {
 		if err := dlq.release(ctx); err != nil {
 			result.badge = badge{"Error", toneBad}
-			result.Detail += " But the redrive did not end cleanly: " + err.Error()
+			result.Detail += " However, the redrive did not finish cleanly: " + err.Error()
 		}
 	}
 	return result

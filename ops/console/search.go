@@ -135,7 +135,7 @@ func (c *Console) startScan(ctx context.Context, req authorizedRequest) (pageRes
 	hash := req.formValue("hash")
 	if store.List == nil || hash == "" {
 		return pageResponse{}, httpStatusError{
-			http.StatusBadRequest, "A scan needs a hash, and a store that can be scanned.",
+			http.StatusBadRequest, "A scan requires a hash and a store that supports scanning.",
 		}
 	}
 	s := &c.scanner
@@ -155,7 +155,7 @@ func (c *Console) startScan(ctx context.Context, req authorizedRequest) (pageRes
 		defer cancel()
 		state.Err = c.runScan(ctx, &state)
 		if ctx.Err() != nil {
-			state.Err = errors.New("it was stopped")
+			state.Err = errors.New("the scan was stopped")
 		}
 		state.Running = false
 		s.setState(state)
@@ -174,7 +174,7 @@ func (c *Console) runScan(ctx context.Context, state *keyHashScanState) (err err
 	afterPage := func(at tablescan.ResumePosition) error {
 		state.resumeAt = at
 		if at.Scanned >= limit && !at.Done() {
-			return errors.New("it has used up its budget")
+			return errors.New("the scan used up its read budget")
 		}
 		return nil
 	}

@@ -99,7 +99,7 @@ func isEmptyRow(cells []string) bool {
 }
 
 func (p *parser) columnCountError(record []string) error {
-	return fmt.Errorf("it has %d cells, but the header has %d", len(record), len(p.header))
+	return fmt.Errorf("the row has %d cells, but the header has %d", len(record), len(p.header))
 }
 
 func (p *parser) readFile(text io.Reader) error {

@@ -65,7 +65,7 @@ func TestRejectsWhatItCannotRead(t *testing.T) {
 		"r\x00e\x00f\x00":               "UTF-16",
 		"\xff\xfer\x00e\x00f":           "in the middle of a character",
 		"ref,id,ID\na,1,2\n":            `line 1: two columns have the name "id"`,
-		"title\nref,id\na,1,50\nb\nc,3": "3: it has 3 cells, but the header has 2\n  line 4: it has 1",
+		"title\nref,id\na,1,50\nb\nc,3": "3: the row has 3 cells, but the header has 2\n  line 4: the row has 1",
 		"title\nref,id\n\"a,1\nb,2\n":   "line 3: extraneous or missing \"",
 
 		"ref,id\n" + strings.Repeat("a\n", 25): "25 in all",
