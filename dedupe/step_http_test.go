@@ -90,7 +90,7 @@ func TestRequestsBeyondTheFirstAreLogged(t *testing.T) {
 		"tokens and one request":  {[]string{bank, bank}, []string{bank}, ""},
 		"a retry":                 {nil, []string{bank, bank}, "blocked a second HTTP request"},
 		"a retry at another host": {nil, []string{bank, spare}, "twice: make one request"},
-		"a retry with ReadOnly":   {[]string{bank, bank}, nil, "twice: all its requests had provider.ReadOnly"},
+		"a retry with ReadOnly":   {[]string{bank, bank}, nil, "twice: all its requests used provider.ReadOnly"},
 	} {
 		var log bytes.Buffer
 		once(t, &log, func(ctx context.Context, _ string) (string, error) {

@@ -30,7 +30,7 @@ func TestMisuseIsRejectedBeforeTheEffectAndCannotBeSwallowed(t *testing.T) {
 		rounds = append(rounds, fmt.Sprint("pay/inv_", i))
 	}
 	for advice, c := range map[string]struct{ steps, effects []string }{
-		"looks like a position":     {[]string{"pay/0", "pay/1"}, nil},
+		"looks like a loop index":   {[]string{"pay/0", "pay/1"}, nil},
 		"1 to 128 printable":        {[]string{"pay/inv_1", "pay/Müller"}, []string{"pay/inv_1"}},
 		"the id after pay/":         {[]string{"pay/"}, nil},
 		"name each iteration after": {[]string{"pay", "pay", "debit"}, []string{"pay"}},

@@ -121,13 +121,13 @@ func TestMalformedMessages(t *testing.T) {
 	}{
 		"nowhere": {dedupe.OutboxMessage{}, "no destination"},
 		"too large": {
-			dedupe.OutboxMessage{To: "q", Body: []byte(incompressible(engine.MaxOutboxBytes * 2))}, "send where it is",
+			dedupe.OutboxMessage{To: "q", Body: []byte(incompressible(engine.MaxOutboxBytes * 2))}, "send a reference",
 		},
 		"large values": {
 			dedupe.OutboxMessage{
 				To: "q", Attributes: map[string]string{"a": strings.Repeat("x", engine.MaxOutboxBytes)},
 			},
-			"send where it is",
+			"send a reference",
 		},
 	} {
 		client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), (&fakeSender{}).DedupeConfig())
@@ -142,7 +142,7 @@ func TestMalformedMessages(t *testing.T) {
 	inHandler(t, client, func(ctx context.Context, op *dedupe.Operation) error {
 		half := dedupe.OutboxMessage{To: "q", Body: random(engine.MaxOutboxBytes * 3 / 5)}
 		err := errors.Join(outbox.Send(ctx, op, half), outbox.Send(ctx, op, half))
-		if err == nil || !strings.Contains(err.Error(), "send where it is") {
+		if err == nil || !strings.Contains(err.Error(), "send a reference") {
 			t.Errorf("two that are too large together: got %v", err)
 		}
 		return errors.New("again")

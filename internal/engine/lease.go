@@ -203,7 +203,7 @@ func (h *leaseHeartbeat) interruptHandler(cause error) {
 	h.cancelHandler(cause)
 	if !errors.Is(cause, h.loggedCause) {
 		h.loggedCause = cause
-		h.op.logger().WarnContext(context.WithoutCancel(h.ctx), "a running handler no longer has its lease", "err",
+		h.op.logger().WarnContext(context.WithoutCancel(h.ctx), "a running handler no longer holds its lease", "err",
 			cause)
 	}
 }

@@ -39,7 +39,7 @@ func TestObserveThatEndsItsGoroutine(t *testing.T) {
 			t.Errorf("got %v, %v, want completed", s.State, s.Err)
 		}
 	})
-	if text := said.String(); !strings.Contains(text, "it ended its goroutine") {
+	if text := said.String(); !strings.Contains(text, "the callback ended its goroutine") {
 		t.Errorf("logged %q, want what happened", text)
 	}
 }

@@ -89,7 +89,8 @@ func (eng *Engine) dropUnstorableBody(ctx context.Context, key store.Key, res st
 	}
 	// A panic in the logger must not prevent the operation from completing.
 	_ = safecall.RunInGoroutine(func() {
-		log(ctx, "a result is left out; the operation still completes", "why", why, "size", len(res.Body), "err", err)
+		log(ctx, "the result body was left out of the record; the operation still completes",
+			"why", why, "size", len(res.Body), "err", err)
 	})
 	small := withoutBody(res, why)
 	small.OutboxMessages = res.OutboxMessages
@@ -149,11 +150,11 @@ func (eng *Engine) ReplayResult(ctx context.Context, rec store.Record) (store.Re
 	case eng.cfg.Results != nil:
 		res, err = eng.cfg.Results.DecodeResult(httpretryguard.WithoutGuard(ctx), eng, rec, res)
 	case res.Blob != "":
-		err = fmt.Errorf("%w: the result is in a blob store: set Config.Results as its writer did",
+		err = fmt.Errorf("%w: the result is in a blob store: set Config.Results to match the writer's",
 			store.ErrMisconfigured)
 	case res.Encoding != "" && res.Body != nil:
-		err = fmt.Errorf("%w: the body is encoded as %q: set Config.Results as its writer did", store.ErrMisconfigured,
-			res.Encoding)
+		err = fmt.Errorf("%w: the body is encoded as %q: set Config.Results to match the writer's",
+			store.ErrMisconfigured, res.Encoding)
 	}
 	if err != nil {
 		return store.Result{}, &Error{Op: "result", Key: rec.Key, Err: err}
@@ -240,7 +241,7 @@ func (op *Operation) checkAmendableLocked() error {
 		return errAttemptEnded
 	case op.steps.running != "":
 		return &apiMisuseError{"make this call after the step " + op.steps.running +
-			" has returned: a later attempt skips a completed step, and with it this call; see docs/side-effects.md"}
+			" has returned: a retry skips completed steps, so it would skip this call too; see docs/side-effects.md"}
 	}
 	return nil
 }
