@@ -253,7 +253,7 @@ func (d *drill) sendsCorrection() {
 func anExhaustedRequestIsCorrected(d *drill) {
 	d.meets(errNotSent)
 	d.applies(plainTerminate)
-	wantTexts(d.t, d.types(plainTerminate, exitRejected), "it has ended already")
+	wantTexts(d.t, d.types(plainTerminate, exitRejected), "the operation has already ended")
 	d.sendsCorrection()
 }
 

@@ -59,7 +59,7 @@ func EscapeField(text string) string {
 // FromJSONFields returns a function that builds a key from the body fields selected by the given JSON Pointers.
 func FromJSONFields(pointers []string) (func(body []byte) (string, error), error) {
 	if len(pointers) == 0 {
-		return nil, errors.New("there is no pointer; name a field, as in /order/id")
+		return nil, errors.New("no JSON Pointer was given; name a field, such as /order/id")
 	}
 	if len(pointers) == 1 && pointers[0] == "" { // In RFC 6901, the empty pointer refers to the whole document.
 		return fromWholeBody, nil
@@ -92,7 +92,7 @@ func FromJSONFields(pointers []string) (func(body []byte) (string, error), error
 func fromWholeBody(body []byte) (string, error) {
 	id, err := jsondecode.WholeBody().ReadStringOrInteger(body)
 	if errors.Is(err, jsondecode.ErrInvalidJSON) {
-		return "", fmt.Errorf("%w; if it is an id in plain text, return it from a KeyFunc", err)
+		return "", fmt.Errorf("%w; if the body is a plain-text ID, return it from a KeyFunc", err)
 	}
 	return Key(id), err
 }

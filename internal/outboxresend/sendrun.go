@@ -59,8 +59,8 @@ type outboxSendRound struct {
 }
 
 var (
-	errDestinationStalled = errors.New("the destination fails too slowly for another try in this pass")
-	errGoexit             = errors.New("the store ended its goroutine")
+	errDestinationStalled = errors.New("destination skipped because its failed sends took too long in this pass")
+	errGoexit             = errors.New("the store called runtime.Goexit")
 )
 
 // newSendRound prepares a pass over the given number of keys, adjusting its timeouts to fit ctx's deadline.
@@ -110,7 +110,7 @@ func (r *Resender) SendAll(ctx context.Context, waiting UnsentSinceByKey) (err e
 	}
 	workers.Wait()
 	if p.firstErr != nil {
-		return fmt.Errorf("outbox: failed keys: %d; the first: %w", p.failedKeys, p.firstErr)
+		return fmt.Errorf("outbox: sending failed for %d key(s); first error: %w", p.failedKeys, p.firstErr)
 	}
 	return err
 }

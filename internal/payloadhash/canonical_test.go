@@ -322,8 +322,8 @@ func TestError_Offset(t *testing.T) {
 		`{a:1}`:               {Offset: 1, Reason: "expected a member name in double quotes"},
 		"\"a\xff\"":           {Offset: 2, Reason: "invalid UTF-8"},
 		`"a\ud800"`:           {Offset: 2, Reason: "escape is half of a surrogate pair"},
-		"\"a\n\"":             {Offset: 2, Reason: "control character that is not escaped in a string"},
-		`[1e1001]`:            {Offset: 1, Reason: "number beyond ten to the power of ±1,000"},
+		"\"a\n\"":             {Offset: 2, Reason: "unescaped control character in a string"},
+		`[1e1001]`:            {Offset: 1, Reason: "number has an exponent beyond ±1,000"},
 		"\ufeff1":             {Offset: 0, Reason: "byte order mark; send JSON without one"},
 	} {
 		_, err := d.Digest(request(body))

@@ -104,7 +104,7 @@ func (d *Digester) DigestAnyBody(r Request) (string, error) {
 func (d *Digester) DigestWithScheme(scheme string, r Request) (string, error) {
 	known, ok := d.byScheme[scheme]
 	if !ok {
-		return "", fmt.Errorf("%w %.64q: add the rules it was made by to Config.Previous", ErrUnknownScheme, scheme)
+		return "", fmt.Errorf("%w %.64q: add that scheme's settings to Config.Previous", ErrUnknownScheme, scheme)
 	}
 	return known.digest(r)
 }
@@ -189,7 +189,7 @@ func compileConfig(c fingerprint.Config, where string) (*compiledConfig, error) 
 func checkSecret(secret []byte) error {
 	// Reject an empty but non-nil secret too, since it most likely comes from an unset variable.
 	if secret != nil && len(secret) < minSecretBytes {
-		return fmt.Errorf("has %d bytes; use at least %d random ones, or nil for none", len(secret), minSecretBytes)
+		return fmt.Errorf("has %d bytes; use at least %d random bytes, or nil to disable", len(secret), minSecretBytes)
 	}
 	return nil
 }
@@ -318,11 +318,11 @@ const (
 	reasonDuplicate         = "member name occurs twice in one object"
 	reasonCaseCollision     = "two member names differ only in case; rename one, or list their object in Volatile"
 	reasonUTF8              = "invalid UTF-8"
-	reasonControlChar       = "control character that is not escaped in a string"
+	reasonControlChar       = "unescaped control character in a string"
 	reasonEscape            = "invalid escape in a string"
 	reasonSurrogate         = "escape is half of a surrogate pair"
 	reasonNumber            = "invalid number"
-	reasonExponent          = "number beyond ten to the power of ±1,000"
+	reasonExponent          = "number has an exponent beyond ±1,000"
 	reasonTooDeep           = "nested deeper than 128 levels"
 	reasonTooLarge          = "JSON larger than 16 MiB"
 	reasonSelectNotFound    = "Select matches nothing"

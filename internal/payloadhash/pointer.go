@@ -70,7 +70,7 @@ func (p jsonPointerCursor) descend(token []byte) (jsonPointerCursor, bool) {
 func parseSelectPointer(pointer string) ([]string, error) {
 	tokens, err := jsondecode.ParsePointer(pointer)
 	if err == nil && slices.Contains(tokens, wildcard) {
-		err = fmt.Errorf("is %q; * would match several parts, name one", pointer)
+		err = fmt.Errorf("is %q; * would match several parts of the body, so specify exactly one", pointer)
 	}
 	return tokens, err
 }

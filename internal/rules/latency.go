@@ -15,7 +15,7 @@ import (
 // A reconciler uses its configured maxLatency rather than the stored one, so that a deploy can fix a mistyped value. It
 // also writes that value to the record, because the operator tools have no other way to learn it.
 
-const rejectTooEarly = "its last request may still take effect, so a search that finds nothing does not count"
+const rejectTooEarly = "the last request may still take effect, so an empty search result is not conclusive"
 
 // maxAlertDelay keeps a mistyped maxLatency from hiding a record from operators.
 const maxAlertDelay = 24 * time.Hour
@@ -44,13 +44,13 @@ func (m *stateMachine) correctMaxLatency(e BeginReconcile) Decision {
 	stored, configured := m.rec.Recovery.MaxLatency, e.MaxLatency.Truncate(time.Millisecond)
 	switch {
 	case m.SearchableAt(m.rec).IsZero() || m.rec.Recovery.ReconcileGroup != e.ReconcileGroup:
-		return m.reject("it waits for no search by this reconcile group")
+		return m.reject("the record is not waiting for a lookup by this reconcile group")
 	case m.rec.State == store.StateInProgress && !m.leaseExpired():
 		return m.rejectUntil(m.rec.Lease.LockedUntil, rejectOwnerAlive)
 	case configured == stored:
 		return m.noChange(outcome.Repeated)
 	case configured < stored && !e.RunningSince.After(m.rec.Lease.ClaimedAt):
-		return m.reject("its maxLatency may come from a newer deploy")
+		return m.reject("the stored maxLatency may come from a newer deploy")
 	}
 	next := cloneRecord(m.rec)
 	next.Recovery.MaxLatency = configured

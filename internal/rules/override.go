@@ -32,7 +32,7 @@ func (m *stateMachine) applyOperatorOverride(e OperatorOverride) Decision {
 	case e.Action == ActionDropMessages && m.rec.HasUnsentMessages(): // They were sent manually or are unwanted.
 		return m.decideWrite(m.markOutboxDrained(cloneRecord(m.rec)), outcome.Applied)
 	case e.Action == ActionDropMessages:
-		return m.reject("it has no unsent messages")
+		return m.reject("the record has no unsent messages")
 	}
 	return m.reject("there is no such action")
 }
@@ -54,11 +54,11 @@ func (m *stateMachine) correctResult(e OperatorOverride) Decision {
 		return m.reject("a correction needs a Result without outbox messages")
 	// Outbox messages are stored inside the result, so replacing it would lose them.
 	case m.rec.HasUnsentMessages():
-		return m.reject("its messages are not sent yet; wait for that, or drop them")
+		return m.reject("the outbox messages are not sent yet; wait until they are, or drop them")
 	// The handler chose not to store its result (a one-time token, for example), so an operator must not store one
 	// either.
 	case m.rec.Result != nil && m.rec.Result.Replay != store.ReplayStored:
-		return m.reject("its handler forbids storing the result")
+		return m.reject("the handler forbids storing the result")
 	}
 	next := clearResult(cloneRecord(m.rec))
 	if m.rec.Outbox.Count > 0 {

@@ -294,21 +294,21 @@ func TestDisallowedEventsSayWhatToDo(t *testing.T) {
 		want   string
 	}{
 		"nothing is stored":    {store.Record{Key: key}, "resolve to completed", "nothing is stored"},
-		"another reconciler's": {taken, "begin_reconcile", "another reconciler has it until 2000-01-01T00:01:05Z"},
+		"another reconciler's": {taken, "begin_reconcile", "reconciler holds the lease until 2000-01-01T00:01:05Z"},
 		"alive":                {inProgress(running), "begin_reconcile", "presumed alive until 2000-01-01T00:00:15Z"},
 		"alive, by an operator": {
 			inProgress(running), "override: allow-retry", "presumed alive until 2000-01-01T00:00:15Z",
 		},
 		"may run again":      {inProgress(over), "begin_reconcile", "the next delivery of its message"},
-		"retryable":          {retryable(), "begin_reconcile", "waits for its message until"},
+		"retryable":          {retryable(), "begin_reconcile", "waiting for its message until"},
 		"retryable, listed":  {with(retryable(), exhausted), "begin_reconcile", "send its message again"},
-		"retryable again":    {retryable(), "resolve to retryable", "retryable already"},
-		"completed":          {completed(), "begin_reconcile", "its outcome is known"},
-		"terminal, resolved": {completed(), "resolve to terminated", "it is completed, and never runs again"},
+		"retryable again":    {retryable(), "resolve to retryable", "already retryable"},
+		"completed":          {completed(), "begin_reconcile", "the outcome is already known"},
+		"terminal, resolved": {completed(), "resolve to terminated", "the operation is completed and never runs again"},
 		"no resolution": {
 			unknown(store.NoRerun), "resolve to unknown", "completed, failed, terminated or retryable, not unknown",
 		},
-		"completed, retried": {completed(), "override: allow-retry", "a new key would be a second effect"},
+		"completed, retried": {completed(), "override: allow-retry", "a new key would cause a second effect"},
 		"imported, retried":  {importedAs(store.StateCompleted), "override: allow-retry", "terminate it first"},
 		"terminated twice":   {terminated(), "resolve to terminated", "only if an operator allows a retry"},
 		"failed by hand":     {retryable(), "resolve to failed", "an operator can only terminate it"},

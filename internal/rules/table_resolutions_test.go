@@ -57,7 +57,7 @@ func resolveCases() []stepCase {
 		{
 			"No reconciler takes a step that was rejected after an attempt in doubt", rejected,
 			rules.BeginReconcile{Token: "new", Lease: time.Minute},
-			"not allowed: it was declined after an unknown outcome",
+			"not allowed: the operation was declined after an unknown outcome",
 		},
 		{
 			"If an operator says that it did not happen, the rejection becomes a decline", rejected, no,

@@ -59,7 +59,7 @@ func storyCases() []stepCase {
 		},
 		{
 			"A completed operation never runs again", having(completed(), held),
-			byOverride(rules.ActionAllowRetry), "not allowed: it is completed",
+			byOverride(rules.ActionAllowRetry), "not allowed: the operation is completed and never runs again",
 		},
 		{
 			"A failed one runs again without its declines", having(failed(), "pay declined no", "backup declined no"),
@@ -95,7 +95,7 @@ func importCases() []stepCase {
 		{"Any request is a duplicate", imported, anyRequest, "skipped"},
 		{
 			"An operator cannot let it run at once", imported, byOverride(rules.ActionAllowRetry),
-			"not allowed: it was imported as completed",
+			"not allowed: the operation was imported as completed",
 		},
 		{
 			"A wrong import is terminated first", imported, operatorResolve(store.StateTerminated),

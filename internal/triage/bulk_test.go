@@ -141,7 +141,7 @@ func TestBulkSkipsARecordThatNeedsAnOperatorOfItsOwn(t *testing.T) {
 		"terminate unknown":  {backlog.timeOut, dedupe.StateUnknown, terminateAll, "may have taken effect"},
 		"terminate partial":  {backlog.leavePartial, dedupe.StateExhausted, terminateAll, "partially completed"},
 		"terminate imported": {backlog.importAsDone, dedupe.StateCompleted, terminateAll, "imported as completed"},
-		"terminate unsent":   {backlog.leaveUnsent, dedupe.StateCompleted, terminateAll, "it is completed"},
+		"terminate unsent":   {backlog.leaveUnsent, dedupe.StateCompleted, terminateAll, "operation is completed"},
 		"steps left":         {backlog.timeOut, dedupe.StateUnknown, resolveAll, "steps left"},
 		"unsent messages":    {backlog.leaveUnsent, dedupe.StateCompleted, resolveAll, "unsent messages"},
 	} {
