@@ -7,10 +7,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A State is the state that users see: dedupe.State, which explains the values. No rule reads it.
+// A State is the user-facing state of an operation. See dedupe.State for the meaning of each value. No transition rule
+// depends on it.
 type State string
 
-// The states.
+// The user-facing states of an operation.
 const (
 	StateNotSeen    State = "not_seen"
 	StateInProgress State = "in_progress"
@@ -25,8 +26,9 @@ const (
 	StatePartial    State = "partial"
 )
 
-// StateOf derives the state that users see. It reads no setting, so that all tools agree. Expiry depends on a setting,
-// so the caller passes an expired record as an absent one, as the engine's Load returns it.
+// StateOf derives the user-facing state of rec. It does not depend on any configuration, so all tools report the same
+// state. Because expiry does depend on configuration, the caller must pass an expired record as an absent one, which is
+// how the engine's Load returns it.
 func StateOf(rec *store.Record, now time.Time) State {
 	switch rec.State {
 	case store.StateAbsent:
@@ -42,12 +44,12 @@ func StateOf(rec *store.Record, now time.Time) State {
 	return StateUnknown
 }
 
-// StateAsWritten is the state that the record had when it was written. Its lease, if any, was then live.
+// StateAsWritten returns the state that rec had when it was written, at which point its lease, if any, had not expired.
 func StateAsWritten(rec *store.Record) State { return StateOf(rec, rec.Lease.LockedUntil) }
 
 func stateOfClaimed(rec *store.Record, now time.Time) State {
 	switch {
-	case rec.HasUnknownOutcome(): // This is about an earlier attempt, and not the step that the owner has started.
+	case rec.HasUnknownOutcome(): // An earlier attempt has an unknown outcome. The current step does not count.
 		return StateUnknown
 	case !now.After(rec.Lease.LockedUntil):
 		return StateInProgress
@@ -57,7 +59,8 @@ func stateOfClaimed(rec *store.Record, now time.Time) State {
 	return StateRetryable
 }
 
-// isInDoubtAfterCrash says what claimExpiredLease would find. It changes only its copy of the record.
+// isInDoubtAfterCrash reports whether claimExpiredLease would treat the outcome of the crashed attempt as unknown. It
+// modifies only its own copy of the record.
 func isInDoubtAfterCrash(rec store.Record) bool {
 	return !rerunAllowed(&rec) || markInDoubtAfterCrash(&rec).HasUnknownOutcome()
 }
@@ -72,12 +75,14 @@ func stateOfRetryable(rec *store.Record) State {
 	return StateRetryable
 }
 
-// isExhausted reports whether a retryable record has used up its attempts, and nothing has run or been allowed since.
+// isExhausted reports whether a retryable record has used up its attempts and has neither run again nor been granted a
+// retry since then.
 func isExhausted(rec *store.Record) bool {
 	if rec.Retry.ExhaustedMessageID != "" {
 		return true
 	}
-	// Not every request has a message id. The flag outlasts a redrive, so look for signs of a later run or decision.
+	// Not every request has a message ID, so fall back on AttentionExhausted. That flag stays set after a redrive, so
+	// also check that the operation has not run again or been granted a retry.
 	hasRun := rec.Retry.Attempt > 0 || !rec.Retry.UnavailableSince.IsZero()
 	retryAllowed := rec.Retry.FirstAttemptAt.IsZero()
 	return rec.Attention.Reasons&store.AttentionExhausted != 0 && !hasRun && !retryAllowed
@@ -99,8 +104,8 @@ func stateOfEnded(rec *store.Record) State {
 	return StateFailed
 }
 
-// EndsAttempt reports whether an event, given by its name, has ended or resolved an attempt that did not complete.
-// The states do not show that for an operation that is retried while its outcome is unknown.
+// EndsAttempt reports whether the named event, with outcome o, ended or resolved an unsuccessful attempt. Callers
+// cannot always tell from a change of state, because an operation can remain unknown while it is being retried.
 func EndsAttempt(event string, o outcome.Outcome) bool {
 	switch event {
 	case ReleaseClaim{}.Name(), FailPermanently{}.Name(), MarkUnknown{}.Name(), Resolve{}.Name():

@@ -8,19 +8,20 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file says what a terminal (completed, failed or terminated) record keeps: its steps, which are the handler's
-// calls to providers, with the provider's ids, its labels and the time of its end.
-// Operators and programs read them until the record expires, and compare them with the provider's statement.
+// This file determines what a terminal (completed, failed or terminated) record retains: its steps (the handler's calls
+// to providers) with their provider IDs, its labels, and its end time. Until the record expires, operators and tools
+// can read this data and compare it with the provider's statement.
 //
-// A failed operation had no side effect. A terminated one may have had one, such as an operator's payment by hand.
+// A failed operation had no side effect. A terminated operation may have had one, such as a manual payment by an
+// operator.
 //
 // No transition depends on the steps of a completed record.
 
-// finalizeStepsOnCompletion leaves what a completed record knows about its steps.
-// An interrupted step becomes completed, because whoever completes the record confirms that it took effect.
+// finalizeStepsOnCompletion puts the steps of a completed record into their final form. An interrupted step is marked
+// as completed, because whoever completes the record is confirming that the step took effect.
 func finalizeStepsOnCompletion(next *store.Record) {
-	// A handler can forbid storing its result, such as a one-time token. A step's id is often that very result, and the
-	// reason for a decline may quote the request, so both are dropped too.
+	// A handler can opt out of storing a sensitive result, such as a one-time token. In that case, also drop each
+	// step's provider ID, which is often the result itself, and its decline reason, which may quote the request.
 	secret := next.Result != nil && next.Result.Replay != store.ReplayStored
 	for i := range next.Steps {
 		stepRec := &next.Steps[i]
@@ -36,10 +37,10 @@ func finalizeStepsOnCompletion(next *store.Record) {
 	}
 }
 
-// LastStepDeclined reports whether a handler has succeeded after a decline, with no completed step after it.
-// Monitoring counts these, because no fallback has replaced the declined step.
+// LastStepDeclined reports whether the handler succeeded even though the last step that ran was declined. Monitoring
+// counts such operations because no fallback step made up for the decline.
 func LastStepDeclined(rec *store.Record) bool {
-	if rec.State != store.StateCompleted || rec.EndedBy != "" { // An operator who resolves it confirms its side effect.
+	if rec.State != store.StateCompleted || rec.EndedBy != "" { // Resolving a record manually confirms that it took effect.
 		return false
 	}
 	for _, step := range slices.Backward(rec.Steps) {
@@ -50,15 +51,15 @@ func LastStepDeclined(rec *store.Record) bool {
 	return false
 }
 
-// AllStepsDeclined is [LastStepDeclined] for a record without any completed step.
-// Its handler may still have committed a transaction or sent messages.
+// AllStepsDeclined is like [LastStepDeclined] but also requires that no step completed. The handler may still have
+// committed a transaction or sent messages.
 func AllStepsDeclined(rec *store.Record) bool {
 	completed := func(step store.Step) bool { return step.State == store.StepCompleted }
 	return LastStepDeclined(rec) && !slices.ContainsFunc(rec.Steps, completed)
 }
 
-// backfillProviderIDs is for a slow worker that reports its steps (ends) after an operator has completed the record by
-// hand. It adds the provider's ids, which the operator did not have.
+// backfillProviderIDs copies missing provider IDs from the step results in ends. It is used when a slow worker reports
+// its steps after an operator, who did not have the IDs, has completed the record manually.
 func backfillProviderIDs(next *store.Record, ends []store.Step) {
 	for _, end := range ends {
 		i := stepIndex(next.Steps, end.Name)
@@ -69,9 +70,9 @@ func backfillProviderIDs(next *store.Record, ends []store.Step) {
 	}
 }
 
-// trimTerminalRecord removes what only a running operation needs. Most records are completed ones, and DynamoDB bills
-// each KiB. The lease stays while outbox messages are unsent, because a reconciler leaves them to their owner until it
-// ends.
+// trimTerminalRecord clears the fields that only a running operation needs, because most records are completed and
+// DynamoDB bills by the KiB. The lease expiry is kept while there are unsent outbox messages, because reconcilers leave
+// those messages to the owner until the lease expires.
 func trimTerminalRecord(next *store.Record) {
 	next.Recovery.HandlerKind = store.HandlerPlain // the zero value
 	next.Recovery.ReconcileGroup = ""
@@ -86,16 +87,16 @@ func trimTerminalRecord(next *store.Record) {
 	}
 }
 
-// resetInterruptedStep records that the interrupted step of a failed or terminated operation had no side effect.
-// The step stays, so that a booking under its key can be traced to this record.
+// resetInterruptedStep records that the interrupted step of a failed or terminated operation had no side effect. The
+// step is kept so that any provider transaction with its downstream key can be traced to this record.
 func resetInterruptedStep(next *store.Record) {
 	if i := interruptedStepIndex(next); i >= 0 {
 		resetStep(&next.Steps[i])
 	}
 }
 
-// importRecord records a key as completed or terminated although nothing has run, so that work done elsewhere is not
-// repeated. It never replaces a record.
+// importRecord marks a key as completed or terminated without running a handler, so that work done elsewhere is not
+// repeated. It never overwrites an existing record.
 func (m *stateMachine) importRecord(e OperatorOverride) Decision {
 	switch {
 	case e.Operator == "":
@@ -103,8 +104,8 @@ func (m *stateMachine) importRecord(e OperatorOverride) Decision {
 	case !m.isRecordAbsent():
 		return m.reject("it has a record, which an import never replaces")
 	}
-	// As in a first claim: Window is how long the record is kept, and the fencing token starts at the current time, to
-	// exceed that of an expired record with this key.
+	// Initialize the record as a first claim would. Window is the retention period, and the fencing token starts at the
+	// current time so that it exceeds the token of any expired record with the same key.
 	next := &store.Record{
 		Key: m.rec.Key, Imported: true, Window: m.Retention(&store.Record{}), CreatedAt: m.now,
 		Lease: store.Lease{Owner: e.NewOwner, Fence: m.now.UnixMilli(), ClaimedAt: m.now},

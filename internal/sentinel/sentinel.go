@@ -3,7 +3,7 @@ package sentinel
 
 import "errors"
 
-// Package dedupe exports and documents these errors. Each text begins with a code that never changes.
+// Package dedupe exports and documents these errors. Each message begins with a stable error code.
 var (
 	ErrKeyReuse            = errors.New("idempotency_key_reuse")
 	ErrOperationNameShared = errors.New("operation_name_shared: a worker, an HTTP route and SendTx each need their " +
@@ -33,11 +33,10 @@ var (
 	// ErrLeftToRelay matches a failure to send outbox messages that a background sender (outbox.Relay) will retry. The
 	// HTTP middleware can then report success, instead of asking its client to retry.
 	ErrLeftToRelay = errors.New("left to the relay")
-	// ErrRedirected means that an HTTP handler returned 307 or 308. The client will send the same idempotency key to
-	// the new URL. This error makes the engine accept that request, instead of rejecting it as a different one with a
-	// reused key.
+	// ErrRedirected means that an HTTP handler returned 307 or 308, so the client will send the same idempotency key to
+	// the new URL. It tells the engine to accept that follow-up request instead of rejecting it as key reuse.
 	ErrRedirected = errors.New("the request was redirected")
-	// ErrUnclassifiedLines matches a comparison that is inconclusive because statement lines have no known status.
-	// The command then names the flags that classify them.
+	// ErrUnclassifiedLines means that a comparison is inconclusive because some statement lines have an unrecognized
+	// status. The CLI checks for it so that it can suggest the flags that classify those lines.
 	ErrUnclassifiedLines = errors.New("statement lines are not classified")
 )

@@ -3,26 +3,27 @@ package tablescan
 import "time"
 
 const (
-	// A page is slow if it takes longer than slowPageThreshold,
-	// and slowPageFactor times as long as the fastest full page.
-	// Throttling often shows only in this way, because the SDK retries. A steadily slow network is no congestion.
+	// A page counts as slow if its latency exceeds both slowPageThreshold and slowPageFactor times that of the fastest
+	// full page. Latency is often the only sign of throttling, because the SDK retries throttled requests. The second
+	// condition keeps a consistently slow network from being mistaken for congestion.
 	slowPageThreshold = 500 * time.Millisecond
 	slowPageFactor    = 4
 
 	// windowGrowthFactor doubles the congestion window in 35 pages. That is fast enough to recover from a stray error,
 	// and slow enough that the scan seldom pushes a busy table back into throttling.
 	windowGrowthFactor = 1.02
-	// nominalPageLatency converts a window below one page into a pause. The smallest window pauses for about 13 s.
+	// nominalPageLatency is the assumed time to read a page. It is used to convert a window smaller than one page into
+	// a pause between pages, which is about 13s at minWindow.
 	nominalPageLatency = 100 * time.Millisecond
 	minWindow          = 1.0 / 128
 )
 
-// congestionControl keeps a scan from taking capacity that the workers need, much as TCP does.
+// congestionControl uses a TCP-style congestion window to keep a scan from consuming capacity that the workers need.
 // The zero value allows one page at a time.
 type congestionControl struct {
-	window     float64       // how many pages may be in flight; below 1, the scan pauses after each
-	minLatency time.Duration // of the full pages
-	reducedAt  time.Time     // zero until the first congestion
+	window     float64       // maximum pages in flight; if less than 1, the scan pauses between pages
+	minLatency time.Duration // lowest latency observed for a full page
+	reducedAt  time.Time     // when the window was last reduced; zero if it never was
 }
 
 // maxInFlight returns how many pages may be in flight.
@@ -36,8 +37,8 @@ func (c *congestionControl) pageDelay() time.Duration {
 	return time.Duration(float64(nominalPageLatency) * (1/c.window - 1))
 }
 
-// adjustCongestionWindow adjusts the window to a response.
-// inUse is how many pages the scan would otherwise have in flight.
+// adjustCongestionWindow grows or shrinks the window based on a response. inUse is the number of pages that the scan
+// actually has in flight, which can be less than the window allows.
 func (c *congestionControl) adjustCongestionWindow(r pageResponse, inUse float64, maxWindow int) {
 	if c.window == 0 {
 		c.window = 1
@@ -46,14 +47,14 @@ func (c *congestionControl) adjustCongestionWindow(r pageResponse, inUse float64
 		c.minLatency = max(r.latency, 1)
 	}
 	switch {
-	case r.startedAt.Before(c.reducedAt): // It was requested at the old speed, so it says nothing of the new one.
+	case r.startedAt.Before(c.reducedAt): // Ignore requests sent before the last reduction; they reflect the old rate.
 	case r.err != nil || r.latency > max(slowPageThreshold, slowPageFactor*c.minLatency):
 		c.window = max(min(c.window, inUse)/2, minWindow)
 		c.reducedAt = time.Now()
-		if r.err == nil && c.window == minWindow { // The scan cannot be the cause, so this is the store's usual speed.
+		if r.err == nil && c.window == minWindow { // Still slow at the minimum rate, so this is the new baseline.
 			c.minLatency = r.latency
 		}
-	case r.latency > slowPageThreshold: // A store that was never fast gets no further reader.
+	case r.latency > slowPageThreshold: // Don't add readers if the store is consistently slow.
 		c.window = min(c.window*windowGrowthFactor, max(c.window, 1))
 	case c.reducedAt.IsZero():
 		c.window++

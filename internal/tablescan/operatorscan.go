@@ -10,67 +10,72 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The defaults of an [OnDemandScan]. Rates are in records per second.
+// Defaults for an [OnDemandScan]. Rates are in records per second.
 const (
 	fixedCapacityRate      = 5000
 	minOnDemandRate        = 25_000 // about the speed of a single reader
 	onDemandTargetDuration = 90 * time.Minute
-	// maxOnDemandReadUnits per second are a quarter of a table's default quota, and less than a new table can serve.
+	// maxOnDemandReadUnits caps the read units consumed per second. It is a quarter of a table's default quota and less
+	// than a new table can serve.
 	maxOnDemandReadUnits = 10_000
 
 	maxReaders = 32
-	// maxPooledReaders is for a database, whose connection pool the workers may share.
+	// maxPooledReaders limits concurrency on a SQL database, where the scan may share a connection pool with the
+	// workers.
 	maxPooledReaders = 2
 
 	recordsPerSegment = 100_000
 	bytesPerSegment   = 64 << 20
 	maxJobSegments    = 4096
 
-	// A scan gives up after maxOutage without a page, or if a single page fails for about as long.
+	// A scan gives up if no page succeeds for maxOutage, or if a single page keeps failing for about that long.
 	maxOutage   = 10 * time.Minute
 	pageRetries = 24
-	// An error on the first page is usually a missing permission or a wrong address, and no work is lost yet.
+	// The first page gets fewer retries because an error there usually means a missing permission or a wrong address,
+	// and there is no progress to lose yet.
 	firstPageRetries = 2
 
-	// estimateWarmUp is how long a scan runs before its own speed predicts the time left.
+	// estimateWarmUp is how long a scan must run before its measured speed is used to estimate the remaining time.
 	estimateWarmUp = 10 * time.Second
 )
 
 // See https://aws.amazon.com/dynamodb/pricing/on-demand/.
 const (
-	// BytesPerReadUnit is how much of a scan DynamoDB bills as one read unit.
+	// BytesPerReadUnit is the number of scanned bytes that DynamoDB bills as one read unit.
 	BytesPerReadUnit   = 8 << 10
 	dollarsPerReadUnit = 0.125 / 1e6
 	assumedRecordBytes = 1 << 10
 )
 
-// ErrStop ends an [OnDemandScan] early and without an error, if its callback returns it.
+// ErrStop can be returned by the callback of an [OnDemandScan] to stop the scan early without an error.
 var ErrStop = errors.New("the scan has found enough")
 
-// Options are an operator's choices for an [OnDemandScan].
+// Options holds the settings of an [OnDemandScan] that an operator can control.
 type Options struct {
-	// Rate is the most records to read per second. It may be infinite. Default: what the table's size calls for.
+	// Rate is the maximum number of records to read per second. It may be infinite. The default depends on the table's
+	// size and capacity.
 	Rate float64
 	// Progress, if set, is called before the first page, and after each page or error, on Run's goroutine.
 	Progress func(Progress)
 }
 
-// Progress says how far an [OnDemandScan] has come. The estimates are 0 if the table's size is unknown or was too low.
+// Progress describes the progress of an [OnDemandScan]. The estimates are 0 if the table's size is unknown or was
+// underestimated.
 type Progress struct {
 	Scanned       int64
 	Total         int64
 	TimeLeft      time.Duration
 	ReadUnitsLeft float64
-	Err           error // The scan goes on despite it.
+	Err           error // a non-fatal error; the scan continues
 }
 
 // CostInDollars returns the price of read units on on-demand DynamoDB in us-east-1.
 func CostInDollars(readUnits float64) float64 { return readUnits * dollarsPerReadUnit }
 
-// An OnDemandScan is a scan of whole records that an operator waits for: a comparison, an export or a search. All of
-// them share the defaults above. Such a scan never skips a page.
+// An OnDemandScan reads full records at an operator's request, for a comparison, an export or a search. All such scans
+// use the defaults above and never skip a page.
 type OnDemandScan struct {
-	// Query and Prepare are as in [Scanner].
+	// Query and Prepare have the same meaning as in [Scanner].
 	Query   store.Query
 	Prepare func(context.Context, store.Page) (commit func() error)
 	// ResumeFrom resumes an earlier scan. The zero value starts a new scan.
@@ -82,13 +87,13 @@ type OnDemandScan struct {
 	sizeErr error
 }
 
-// A RecordLister is what an [OnDemandScan] needs of the engine.
+// A RecordLister is the subset of the engine's methods that an [OnDemandScan] uses.
 type RecordLister interface {
 	List(ctx context.Context, q store.Query) (store.Page, error)
 	Store() store.Store
 }
 
-// NewOperatorScan asks for the table's size, and plans a scan.
+// NewOperatorScan fetches the table's size and returns a scan tuned for that size.
 func NewOperatorScan(ctx context.Context, table RecordLister, opts Options) *OnDemandScan {
 	j := &OnDemandScan{Query: store.Query{Full: true}, opts: opts, table: table}
 	if size := table.Store().Describe().Size; size != nil {
@@ -100,7 +105,7 @@ func NewOperatorScan(ctx context.Context, table RecordLister, opts Options) *OnD
 // EstimatedRecords returns the table's approximate size, or 0 if that is unknown.
 func (o *OnDemandScan) EstimatedRecords() int64 { return o.size.Records }
 
-// ReadUnits returns what DynamoDB would bill for so many of the table's records.
+// ReadUnits estimates the read units that DynamoDB would bill for scanning the given number of records.
 func (o *OnDemandScan) ReadUnits(records int64) float64 {
 	recordBytes := float64(assumedRecordBytes)
 	if o.hasBilledReads() {
@@ -109,11 +114,12 @@ func (o *OnDemandScan) ReadUnits(records int64) float64 {
 	return float64(records) * recordBytes / BytesPerReadUnit
 }
 
-// hasBilledReads reports whether the store gives the size in bytes by which a scan is billed, as DynamoDB does.
+// hasBilledReads reports whether the store bills scans by size, as DynamoDB does. Such stores report their size in
+// bytes.
 func (o *OnDemandScan) hasBilledReads() bool { return o.size.Bytes > 0 && o.size.Records > 0 }
 
-// rateLimit returns the most records to read per second. There is a limit even by default: the scanner slows down when
-// the table throttles it, but by then the workers are throttled too.
+// rateLimit returns the maximum number of records to read per second. A limit applies by default because the scanner
+// only slows down on its own once it is throttled, and by then the workers are being throttled too.
 func (o *OnDemandScan) rateLimit() float64 {
 	switch {
 	case o.opts.Rate > 0:
@@ -134,12 +140,14 @@ func (o *OnDemandScan) readerCount() int {
 	return maxPooledReaders
 }
 
-// segmentCount leaves a small table in one piece, so its scan needs few calls and has a stable order.
+// segmentCount returns the number of segments to split the table into. A small table gets a single segment, so that
+// scanning it takes few calls and returns records in a stable order.
 func (o *OnDemandScan) segmentCount() int {
 	return int(min(max(1, o.size.Records/recordsPerSegment, o.size.Bytes/bytesPerSegment), maxJobSegments))
 }
 
-// EstimateDuration returns how long so many records take, if neither the CPU nor the network holds the scan up.
+// EstimateDuration estimates how long it takes to scan the given number of records, assuming that neither the CPU nor
+// the network is a bottleneck.
 func (o *OnDemandScan) EstimateDuration(records int64) time.Duration {
 	const pageUnits = (1 << 20) / BytesPerReadUnit
 	pagesPerSecond := float64(min(o.readerCount(), o.segmentCount())) / nominalPageLatency.Seconds()
@@ -147,11 +155,11 @@ func (o *OnDemandScan) EstimateDuration(records int64) time.Duration {
 }
 
 func durationAtRate(rate float64, records int64) time.Duration {
-	const longest = 1 << 62 // A longer time would overflow.
+	const longest = 1 << 62 // prevents time.Duration overflow
 	return time.Duration(min(float64(records)/rate*float64(time.Second), longest))
 }
 
-// Run scans the table, and calls handle as [Scanner.Run] does.
+// Run scans the table and calls handle for each page, like [Scanner.Run].
 func (o *OnDemandScan) Run(ctx context.Context, handle func(store.Page, ResumePosition) error) error {
 	at := o.ResumeFrom
 	at.Segments = cmp.Or(at.Segments, o.segmentCount())

@@ -5,29 +5,30 @@ import (
 	"math"
 )
 
-// A ResumePosition says how far a scan has come. It can be stored as JSON, and resumed with other settings.
+// A ResumePosition records the progress of a scan. It can be saved as JSON and used to resume the scan, even with
+// different settings.
 //
-// It is a value: no method changes the map that its copies share.
+// It is safe to copy, because its methods never modify the Cursors map in place.
 type ResumePosition struct {
 	// Segments is the number of parts into which the scan divides the table. It must be at least 1.
 	Segments int `json:"segments"`
 	// FirstSegment is the segment that the scan reads first.
 	FirstSegment int `json:"first,omitempty"`
-	// StartedSegments counts the segments that are open or finished.
+	// StartedSegments is the number of segments that are in progress or finished.
 	StartedSegments int `json:"started"`
-	// Cursors holds the cursor of each segment that is started and not finished.
+	// Cursors holds the cursor of each segment that is in progress.
 	Cursors map[int]string `json:"cursors,omitempty"`
 	// Scanned counts the records that the store has read, whether or not they matched the query.
 	Scanned int64 `json:"scanned"`
 }
 
-// Done reports whether no segment is left.
+// Done reports whether all segments are finished.
 func (p ResumePosition) Done() bool { return p.StartedSegments >= p.Segments && len(p.Cursors) == 0 }
 
-// SkipSegment returns the position without the rest of an open segment.
+// SkipSegment returns a copy of p that skips the remaining pages of a segment in progress.
 func (p ResumePosition) SkipSegment(segment int) ResumePosition { return p.advanceSegment(segment, "") }
 
-// advanceSegment moves an open segment to its next cursor. An empty cursor finishes the segment.
+// advanceSegment returns a copy of p with the segment's cursor updated. An empty cursor marks the segment as finished.
 func (p ResumePosition) advanceSegment(segment int, cursor string) ResumePosition {
 	p.Cursors = maps.Clone(p.Cursors)
 	if cursor == "" {
@@ -38,7 +39,7 @@ func (p ResumePosition) advanceSegment(segment int, cursor string) ResumePositio
 	return p
 }
 
-// startSegment opens one more segment.
+// startSegment starts the next segment and returns the updated position and the segment's number.
 func (p ResumePosition) startSegment() (_ ResumePosition, segment int) {
 	segment = (p.FirstSegment + p.StartedSegments*segmentStride(p.Segments)) % p.Segments
 	open := map[int]string{segment: ""}
@@ -48,9 +49,10 @@ func (p ResumePosition) startSegment() (_ ResumePosition, segment int) {
 	return p, segment
 }
 
-// segmentStride returns the distance from one segment to the next. Neighboring segments can share a partition, whose
-// throughput is limited, and the golden ratio keeps any run of segments far apart. The stride has no factor in common
-// with the number of segments, so each is visited once. Stored positions depend on this function.
+// segmentStride returns the distance between consecutively scanned segments. Adjacent segments can share a partition
+// and its limited throughput, so the stride uses the golden ratio to spread reads across the table. It is coprime with
+// the number of segments, so each segment is visited exactly once. Changing this function would invalidate saved
+// positions.
 func segmentStride(segments int) int {
 	n := int(float64(segments) / math.Phi)
 	for gcd(n, segments) != 1 {

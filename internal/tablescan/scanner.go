@@ -1,5 +1,5 @@
-// Package tablescan reads a whole table: in parallel segments, at a limited rate, and resumably.
-// It slows down when pages fail or get slow, so that it does not starve the workers.
+// Package tablescan implements parallel, rate-limited, resumable scans of an entire table. A scan backs off when reads
+// fail or slow down, so that it does not starve the workers.
 package tablescan
 
 import (
@@ -16,42 +16,45 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The backoff after a failed page.
+// Bounds of the backoff delay after a failed page read.
 const (
 	minBackoff = time.Second
 	maxBackoff = 30 * time.Second
 )
 
-// A Scanner reads a table. It remembers its rate from one Run to the next. It is not safe for concurrent use, but
-// Run's callback may change its settings.
+// A Scanner reads a table. Its rate-limiting state carries over between calls to Run. It is not safe for concurrent
+// use, but Run's callback may change its settings.
 type Scanner struct {
-	// List is the store's. It is called from several goroutines.
+	// List is the store's List function. It is called concurrently from multiple goroutines.
 	List func(context.Context, store.Query) (store.Page, error)
-	// Query selects the records. The scanner sets its segment and cursor. Its OnUnreadable is called just before Run's
-	// callback gets the same page, on the same goroutine.
+	// Query selects the records to read. The scanner fills in the segment and cursor. Query.OnUnreadable is called on
+	// Run's goroutine, just before the affected page is passed to Run's callback.
 	Query store.Query
-	// Prepare, if set, does the work on a page that can run in parallel, on the goroutine that has read the page.
-	// commit is called just before Run's callback gets that page, on the same goroutine. Its error ends Run.
+	// Prepare, if set, performs the per-page work that can run in parallel. It runs on the goroutine that read the
+	// page. The commit function it returns is called on Run's goroutine, just before the page is passed to Run's
+	// callback. If commit fails, Run returns the error.
 	Prepare func(context.Context, store.Page) (commit func() error)
-	// Rate is the most records to read per second. 0 means no limit.
+	// Rate is the maximum number of records to read per second. Zero means no limit.
 	Rate float64
-	// Parallel is the most pages in flight. The scanner uses only as many as Rate needs. 0 means 1.
+	// Parallel is the maximum number of pages in flight. The scanner uses only as many as it needs to reach Rate. Zero
+	// is treated as 1.
 	Parallel int
-	// SegmentInterval is the least time between the starts of two segments. It spreads the scan of a small table.
+	// SegmentInterval is the minimum time between starting one segment and the next. It spreads the scan of a small
+	// table out over time.
 	SegmentInterval time.Duration
-	// Retries is how often a failed page is tried again before Run gives up.
+	// Retries is the number of times a failed page is retried before Run gives up.
 	Retries int
-	// OnRetry, if set, gets the error of each page that will be tried again, on Run's goroutine.
+	// OnRetry, if set, is called on Run's goroutine with the error from each page that will be retried.
 	OnRetry func(error)
 
 	congestion    congestionControl
-	pageSize      int       // records in the last page, as a guess for the next
+	pageSize      int       // number of records in the last page, used to estimate the next one
 	nextPageAt    time.Time // when Rate allows another page
 	nextSegmentAt time.Time
-	pausedUntil   time.Time // after an error, or under congestion
+	pausedUntil   time.Time // end of the pause caused by an error or congestion
 }
 
-// A PageError says that a page of a segment could not be read.
+// A PageError reports that a page of a segment could not be read.
 type PageError struct {
 	Segment int
 	Err     error
@@ -61,10 +64,11 @@ func (e *PageError) Error() string { return e.Err.Error() }
 
 func (e *PageError) Unwrap() error { return e.Err }
 
-// Run scans from a position until the table ends, ctx ends, handle fails, or a page fails too often ([PageError]).
+// Run scans from the given position until it reaches the end of the table, ctx is done, handle returns an error, or a
+// page runs out of retries ([PageError]).
 //
-// It calls handle for one page at a time, on the caller's goroutine, with the position after that page. Run returns
-// the position after the last page that handle accepted. A scan from there reads exactly the remaining pages.
+// It calls handle on the caller's goroutine, one page at a time, passing the position after that page. Run returns the
+// position after the last successfully handled page. Resuming from there reads exactly the remaining pages.
 func (s *Scanner) Run(
 	ctx context.Context, from ResumePosition, handle func(store.Page, ResumePosition) error,
 ) (ResumePosition, error) {
@@ -91,21 +95,22 @@ func (s *Scanner) Run(
 	return r.position, nil
 }
 
-// A scanRun is one call of Run. Each open segment is either idle, or has exactly one page in flight.
+// A scanRun holds the state of one call to Run. Each segment in progress either is idle or has exactly one page in
+// flight.
 type scanRun struct {
 	*Scanner
 
 	position     ResumePosition
 	idleSegments []int
-	failures     map[int]int // in a row, by segment
+	failures     map[int]int // consecutive failures per segment
 	responses    chan pageResponse
 	readers      sync.WaitGroup
 }
 
-// A pageResponse is the result of one call of List.
+// A pageResponse is the result of one call to List.
 type pageResponse struct {
 	segment       int
-	reservedDelay time.Duration // of the rate, before the page's size was known
+	reservedDelay time.Duration // rate-limit delay reserved in advance, based on the estimated page size
 	startedAt     time.Time
 	latency       time.Duration
 	page          store.Page
@@ -121,7 +126,8 @@ type unreadableItem struct {
 
 func (r *scanRun) pagesInFlight() int { return len(r.position.Cursors) - len(r.idleSegments) }
 
-// requestPages starts the pages that are allowed now. Its channel fires when time alone will allow another.
+// requestPages starts as many page reads as the limits currently allow. It returns a channel that fires when the next
+// read is due, or nil if the scan must wait for a response first.
 func (r *scanRun) requestPages(ctx context.Context) <-chan time.Time {
 	for r.pagesInFlight() < r.congestion.maxInFlight() {
 		wait := max(time.Until(r.nextPageAt), time.Until(r.pausedUntil))
@@ -176,7 +182,8 @@ func (r *scanRun) requestPage(ctx context.Context, segment int) {
 	})
 }
 
-// rateLimitDelay returns how long so many records take at Rate. An empty page costs as much as one record.
+// rateLimitDelay returns the time it takes to read the given number of records at Rate. An empty page counts as one
+// record.
 func (s *Scanner) rateLimitDelay(records int) time.Duration {
 	if s.Rate <= 0 {
 		return 0
@@ -184,7 +191,7 @@ func (s *Scanner) rateLimitDelay(records int) time.Duration {
 	return time.Duration(float64(max(records, 1)) / s.Rate * float64(time.Second))
 }
 
-// handleResponse passes a page to handle and moves the position, or plans to read the page again.
+// handleResponse passes a page to handle and advances the position, or schedules a retry if the read failed.
 func (r *scanRun) handleResponse(
 	ctx context.Context, got pageResponse, handle func(store.Page, ResumePosition) error,
 ) error {
@@ -216,17 +223,18 @@ func (r *scanRun) handleResponse(
 	return nil
 }
 
-// adjustRate paces the next page. requestPage had to guess this page's size for the rate limit, so the delay is now
-// corrected by the real size. After a slow or failed page, congestion control halves the pages in flight, as TCP does.
-// Below one page, it pauses between pages.
+// adjustRate updates the pacing after a response. requestPage reserved a rate-limit delay based on an estimated page
+// size, so adjustRate corrects the delay using the actual size. After a slow or failed page, congestion control halves
+// the number of pages in flight, as TCP does. If that number drops below one, the scan pauses between pages.
 func (r *scanRun) adjustRate(got pageResponse) {
 	if got.err == nil {
 		r.pageSize = max(got.page.Scanned, len(got.page.Records))
 		r.nextPageAt = r.nextPageAt.Add(r.rateLimitDelay(r.pageSize) - got.reservedDelay)
 	}
 	inUse := float64(r.pagesInFlight())
-	// At a low Rate the scan mostly waits, so on average only a fraction of a page is in flight. Halve that fraction.
-	// Halving a whole page could give a pause that is shorter than the present wait, and changes nothing.
+	// At a low Rate the scan spends most of its time waiting, so on average less than one page is in flight. Congestion
+	// control must halve that fraction. Starting from a whole page could produce a pause shorter than the existing
+	// rate-limit delay, which would have no effect.
 	if got.reservedDelay > nominalPageLatency {
 		inUse = float64(nominalPageLatency) / float64(got.reservedDelay)
 	}

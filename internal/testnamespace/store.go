@@ -1,4 +1,4 @@
-// Package testnamespace lets the packages consumertest and localtest run a test on the user's own store.
+// Package testnamespace lets consumertest and localtest run isolated tests against the user's own store.
 package testnamespace
 
 import (
@@ -15,27 +15,27 @@ import (
 // A Namespace separates one test's records from all others in a table. It is safe for concurrent use.
 //
 // Invariants:
-//   - A record is stored with a random prefix before its operation's name. So no other test skips its work as a
-//     duplicate, and no other worker's reconciler or outbox relay acts on it. The test's worker sees the key without
-//     the prefix.
+//   - Records are stored with a random prefix on the operation name, so other tests never treat their own work as a
+//     duplicate, and other workers' reconcilers and outbox relays ignore these records. The test's worker sees keys
+//     without the prefix.
 //   - Only the keys that the test has written are read. The table is never listed, and nothing is deleted.
 type Namespace struct {
 	prefix string
 
 	mu   sync.Mutex
-	keys []store.Key // without the prefix; only appended to
+	keys []store.Key // keys written so far, without the prefix; append-only
 }
 
 // NewNamespace returns an empty namespace.
 func NewNamespace() *Namespace { return &Namespace{prefix: "test-" + rand.Text() + "."} }
 
-// WrapStore checks the user's store, and returns the namespace's part of it.
+// WrapStore validates the user's store and returns a view of it that is restricted to the namespace.
 func (n *Namespace) WrapStore(ctx context.Context, records store.Store) (*NamespacedStore, error) {
 	if records == nil {
 		return nil, errors.New("UseConfiguredStore is set, but the config has no Store; give it one on a test database")
 	}
 	if check := records.Describe().Check; check != nil {
-		if err := check(ctx); err != nil && !errors.Is(err, store.ErrNoIndex) { // A job's table needs none.
+		if err := check(ctx); err != nil && !errors.Is(err, store.ErrNoIndex) { // Plain jobs don't need the index.
 			return nil, err
 		}
 	}
@@ -64,7 +64,7 @@ func (n *Namespace) writtenKeys() []store.Key {
 func (n *Namespace) compareAndSwap(
 	ctx context.Context, to engine.CompareAndSwapper, key store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
-	n.trackWrittenKey(key) // This comes first, because a write that fails may have landed.
+	n.trackWrittenKey(key) // Track the key first, because a write can be applied even if it returns an error.
 	next.Key = n.prefixKey(next.Key)
 	current, err := to.CompareAndSwap(ctx, n.prefixKey(key), expect, next)
 	return recordWithKey(current, key), err
@@ -85,7 +85,8 @@ type NamespacedStore struct {
 
 var _ engine.TestStoreProxy = (*NamespacedStore)(nil)
 
-// Describe leaves out the database's clock. All writers of a namespace share the test's clock, which may be fake.
+// Describe implements [store.Store]. It omits the database clock because all writers in a namespace share the test's
+// clock, which may be fake.
 func (s *NamespacedStore) Describe() store.Capabilities {
 	return store.Capabilities{Name: s.records.Describe().Name, List: s.list}
 }
@@ -106,7 +107,7 @@ func (s *NamespacedStore) CompareAndSwap(
 	return s.namespace.compareAndSwap(ctx, s.records, key, expect, next)
 }
 
-// list loads each record, so it cannot lag as an index does.
+// list loads each record by key, so unlike an index query it never returns stale results.
 func (s *NamespacedStore) list(ctx context.Context, q store.Query) (found store.Page, _ error) {
 	if q.Segment != 0 {
 		return found, nil
@@ -128,7 +129,8 @@ func (s *NamespacedStore) list(ctx context.Context, q store.Query) (found store.
 // together with the completed record.
 func (s *NamespacedStore) TransactionStore() (store.Store, error) { return s.records, nil }
 
-// WrapCommit prefixes the record's key in such a transaction, which would otherwise bypass the namespace.
+// WrapCommit wraps a handler's transaction so that the record is written under the prefixed key. The transaction would
+// otherwise bypass the namespace.
 func (s *NamespacedStore) WrapCommit(tx engine.CompareAndSwapper) engine.CompareAndSwapper {
 	return namespacedTx{s.namespace, tx}
 }

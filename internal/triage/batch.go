@@ -11,22 +11,22 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
-// concurrentCalls is how many keys are read or written at a time. One at a time, a million keys would take half a day.
+// concurrentCalls is the number of keys read or written concurrently. Processing a million keys sequentially would take
+// half a day.
 const concurrentCalls = 16
 
-// RateAndProgressOptions sets the rate limit of a bulk decision or an import, and reports its progress.
-// The zero value does neither.
+// RateAndProgressOptions configures rate limiting and progress reporting for a bulk decision or an import. The zero
+// value disables both.
 type RateAndProgressOptions struct {
-	// PerSecond is the maximum number of keys to handle in a second.
-	// Set it to leave the store's capacity to the workers.
+	// PerSecond is the maximum number of keys to process per second. Set it to leave enough store capacity for the
+	// workers.
 	PerSecond float64
-	// Progress feeds a progress bar. It is called after each key, by one goroutine at a time.
+	// Progress is called after each key, for example to update a progress bar. It is never called concurrently.
 	Progress func()
 }
 
-// mapConcurrently handles several items at a time, and returns their results in order.
-// After an error it begins no further item.
-// It lets the running calls end, because a write that is cut off may land without its audit entry.
+// mapConcurrently calls handle on the items concurrently and returns the results in order. After an error it starts no
+// new calls but lets those in flight finish, because a canceled write could be applied without its audit entry.
 func mapConcurrently[T, R any](
 	ctx context.Context, opts RateAndProgressOptions, items []T, handle func(T) (R, error),
 ) ([]R, error) {
@@ -34,7 +34,7 @@ func mapConcurrently[T, R any](
 		found   = make([]R, len(items))
 		slots   = make(chan struct{}, concurrentCalls)
 		calls   sync.WaitGroup
-		mu      sync.Mutex // guards errs and the calls of Progress
+		mu      sync.Mutex // guards errs and serializes calls to Progress
 		errs    []error
 		stopped atomic.Bool
 	)
@@ -64,8 +64,8 @@ func mapConcurrently[T, R any](
 	return found, joinFirstAndAuditErrors(errs)
 }
 
-// throttle waits until the item at index is due. It schedules from start, because a fixed pause between items would
-// fall behind: a sleep of a fraction of a millisecond takes much longer than asked.
+// throttle waits until the item at index is due. Due times are computed relative to start because sub-millisecond
+// sleeps take much longer than requested, so a fixed pause between items would fall behind the target rate.
 func (opts RateAndProgressOptions) throttle(ctx context.Context, start time.Time, index int) {
 	if opts.PerSecond > 0 {
 		due := start.Add(time.Duration(float64(index) / opts.PerSecond * float64(time.Second)))
@@ -73,9 +73,9 @@ func (opts RateAndProgressOptions) throttle(ctx context.Context, start time.Time
 	}
 }
 
-// joinFirstAndAuditErrors leaves out the later errors, which repeat the first.
-// It keeps each [audit.UnauditedError], because that reports a record that has changed, and holds the audit entry that
-// could not be stored.
+// joinFirstAndAuditErrors joins the first error with every [audit.UnauditedError] and drops the rest, which usually
+// repeat the first. An UnauditedError must be kept because it reports that a record changed and holds the audit entry
+// that could not be stored.
 func joinFirstAndAuditErrors(errs []error) error {
 	var kept []error
 	for i, err := range errs {

@@ -1,8 +1,9 @@
-// Package triage explains records and dead letters to an operator, and writes that operator's decisions.
-// The command line, the console and package admin are all built on its [Client], so they decide alike.
+// Package triage explains records and dead letters to operators and applies their decisions. The CLI, the console and
+// package admin are all built on its [Client], so they behave consistently.
 //
-// A decision is one of three actions. [Client.PlanDecision] previews it with the real rules, and [Client.Decide] writes
-// it between two audit entries. Read decide.go first. The other files have one subject each:
+// A decision resolves, retries or terminates an operation. [Client.PlanDecision] previews it using the real state
+// machine, and [Client.Decide] applies it, writing an audit entry before and after. Start with decide.go. Each of the
+// other files covers one topic:
 //
 //	plan.go        the consequences and warnings of a decision
 //	doubt.go       whether running an operation again could repeat its effect

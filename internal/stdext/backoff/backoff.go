@@ -1,4 +1,4 @@
-// Package backoff computes exponential backoff delays with jitter, and sleeps for them.
+// Package backoff provides exponential backoff with jitter and a cancelable sleep.
 package backoff
 
 import (
@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Sleep waits for d. It returns false if ctx ends first.
+// Sleep waits for d. It returns false if ctx is done first.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -27,13 +27,13 @@ func FullJitter(d time.Duration) time.Duration {
 	return rand.N(d) //nolint:gosec // spreads load, guards nothing
 }
 
-// EqualJitter spreads a duration over its upper half, so that workers that failed together do not return together.
+// EqualJitter returns a random duration between d/2 and d, so that workers that fail together don't retry together.
 func EqualJitter(d time.Duration) time.Duration { return d/2 + FullJitter(d/2) }
 
-// AddJitter adds up to a tenth, for a delay that must not be shorter than d.
+// AddJitter returns d plus up to 10% of random jitter. Use it when the delay must be at least d.
 func AddJitter(d time.Duration) time.Duration { return d + FullJitter(d/10) }
 
-// ExponentialDelay is base * 2^n, at most maxDelay.
+// ExponentialDelay returns base * 2^n, capped at maxDelay.
 func ExponentialDelay(base, maxDelay time.Duration, n int) time.Duration {
 	for ; n > 0 && base < maxDelay; n-- {
 		base *= 2
@@ -41,18 +41,18 @@ func ExponentialDelay(base, maxDelay time.Duration, n int) time.Duration {
 	return min(base, maxDelay)
 }
 
-// Exponential waits longer after each failure in a row, from Base to Max.
+// Exponential is a jittered backoff whose delay starts at Base and doubles with each consecutive failure, up to Max.
 type Exponential struct {
 	Base, Max time.Duration
 	Failures  int
 }
 
-// Next counts a failure and returns the delay.
+// Next records a failure and returns how long to wait before retrying.
 func (e *Exponential) Next() time.Duration {
 	d := ExponentialDelay(e.Base, e.Max, e.Failures)
 	e.Failures++
 	return EqualJitter(d)
 }
 
-// Reset clears the failures after a success.
+// Reset clears the failure count after a success.
 func (e *Exponential) Reset() { e.Failures = 0 }

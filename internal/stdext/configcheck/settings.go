@@ -8,7 +8,7 @@ import "reflect"
 // A source or store embeds it through an unexported type alias, so that its public API gains no field or method.
 type InspectableSettings struct{ values []any }
 
-// NewInspectableSettings holds values, at most one of each type.
+// NewInspectableSettings returns settings that hold the given values. Pass at most one value of each type.
 func NewInspectableSettings(values ...any) InspectableSettings { return InspectableSettings{values} }
 
 func (s InspectableSettings) settingValues() []any { return s.values }

@@ -1,6 +1,6 @@
-// Package csvtable reads named columns from CSV as banks and spreadsheets write it.
+// Package csvtable reads named columns from CSV files exported by banks and spreadsheets.
 //
-// It never skips a row that it cannot read, because a skipped row may be a payment.
+// It never silently skips an unreadable row, because that row could be a payment.
 package csvtable
 
 import (
@@ -15,30 +15,31 @@ import (
 )
 
 const (
-	// ByteOrderMark is what a spreadsheet puts before the first line of a file in UTF-8.
+	// ByteOrderMark is the Unicode BOM, which spreadsheets write at the start of a UTF-8 file.
 	ByteOrderMark = "\uFEFF"
 
 	separators     = ",;\t|"
-	maxHeaderBytes = 64 << 10 // The header must end within so many bytes.
+	maxHeaderBytes = 64 << 10 // The header must end within this many bytes of the start of the file.
 	maxLineErrors  = 20
 )
 
-// ErrNoHeader means that no line near the start has all the columns.
+// ErrNoHeader means that no line near the start of the file contains all the requested column names.
 var ErrNoHeader = errors.New("no header")
 
-// Read calls row for each row below the header, with its line number and the cells of the named columns.
-// The cells have no space around them. The slice is valid only during the call.
+// Read calls row for each row below the header, passing the line number and the cells of the named columns with
+// surrounding whitespace removed. The slice is valid only during the call.
 //
-// The header is the first line that has all the columns, in any case and order. It also shows the separator: a comma,
-// a semicolon, a tab or a bar. Lines above it are a title. A later header starts another export that was appended.
-// The text may be in UTF-16, if it begins with a byte order mark.
+// The header is the first line that contains all the column names, in any order and ignoring case. The separator
+// (comma, semicolon, tab or pipe) is detected from that line. Lines above the header are treated as a title, and a
+// later header marks the start of an appended export. UTF-16 input is supported if it begins with a byte order mark.
 //
-// Read goes on after a malformed row, or an error of row. Its own error then lists those lines by their numbers.
+// If a row is malformed or the callback fails, Read continues and then returns an error that lists the affected line
+// numbers.
 func Read(r io.Reader, columns []string, row func(number int, cells []string) error) error {
 	return ReadUntrimmed(r, columns, func(number int, cells []string) error { return row(number, trimCells(cells)) })
 }
 
-// ReadUntrimmed is [Read], but keeps the space at a cell's end, and inside its quotes.
+// ReadUntrimmed is like [Read] but preserves a cell's trailing whitespace and any whitespace inside quotes.
 func ReadUntrimmed(r io.Reader, columns []string, row func(number int, cells []string) error) error {
 	t := &parser{columns: columns}
 	cells := make([]string, len(columns))
@@ -46,22 +47,23 @@ func ReadUntrimmed(r io.Reader, columns []string, row func(number int, cells []s
 		if t.header == nil {
 			return nil
 		}
-		if len(record) != len(t.header) { // An unquoted separator has shifted the cells, or the file was cut short.
+		if len(record) != len(t.header) { // An unquoted separator shifted the cells, or the file is truncated.
 			return t.columnCountError(record)
 		}
 		for i, at := range t.indexes {
-			cells[i] = strings.Clone(record[at]) // A kept cell must not keep its whole row in memory.
+			cells[i] = strings.Clone(record[at]) // Otherwise, retaining one cell would pin the whole row in memory.
 		}
 		return row(number, cells)
 	}
 	return t.readFile(normalizeEncodingAndNewlines(r))
 }
 
-// ReadWithTitlesAndFooters is [Read] for a download with titles and footers, whose caller can tell those from rows.
+// ReadWithTitlesAndFooters is like [Read] but also passes title and footer lines to the callback, which must
+// distinguish them from data rows.
 //
-// row gets all cells of each line, and the header in lower case. The header is nil for a title. Below it, a line may
-// have fewer cells than the header, but never more. A file that may end in the middle of a row is rejected.
-// The rows of one export share their header's slice, and an appended export gets a new one.
+// The callback receives all cells of each line along with the lowercased header, which is nil for title lines. A line
+// below the header may have fewer cells than the header, but never more. Rows from the same export share one header
+// slice, and each appended export gets a new one. A file that may have been truncated mid-row is rejected.
 func ReadWithTitlesAndFooters(r io.Reader, columns []string, row func(number int, header, cells []string) error) error {
 	t := &parser{columns: columns}
 	wholeRow := true
@@ -127,7 +129,8 @@ func (p *parser) readFile(text io.Reader) error {
 	return p.readRows(newReader(in, header.separator))
 }
 
-// CheckEncoding rejects text whose lines would be misread without any other error. start is its first bytes.
+// CheckEncoding inspects the first bytes of a file and rejects encodings and line endings that would otherwise be
+// silently misread.
 func CheckEncoding(start []byte) error {
 	if bytes.IndexByte(start, 0) >= 0 {
 		return errors.New("it is UTF-16, or no text at all; save it as CSV in UTF-8")
@@ -141,13 +144,13 @@ func CheckEncoding(start []byte) error {
 func newReader(r io.Reader, separator rune) *csv.Reader {
 	in := csv.NewReader(r)
 	in.Comma = separator
-	in.FieldsPerRecord = -1 // An appended export may have other columns.
+	in.FieldsPerRecord = -1 // An appended export may have a different number of columns.
 	in.ReuseRecord = true
-	in.TrimLeadingSpace = separator != '\t' // It would also swallow empty cells between tabs.
+	in.TrimLeadingSpace = separator != '\t' // In tab-separated files, trimming would swallow empty cells.
 	return in
 }
 
-// A headerLocation says where the table begins.
+// A headerLocation holds the position of the header line and the separator it uses.
 type headerLocation struct {
 	offset    int // in bytes
 	separator rune
@@ -166,14 +169,16 @@ func findHeader(text string, columns []string) (headerLocation, error) {
 	}
 	first, _, _ := strings.Cut(text, "\n")
 	err := fmt.Errorf("%w has the columns %q; the first line is %.200q", ErrNoHeader, columns, strings.TrimSpace(first))
-	// Checking the text instead would miss some files, because a header in GBK can happen to be valid UTF-8.
+	// Base the encoding hint on the column names. Checking the file for invalid UTF-8 would miss some cases, because a
+	// GBK header can happen to be valid UTF-8.
 	if slices.ContainsFunc(columns, DependsOnEncoding) {
 		err = fmt.Errorf("%w; if the file is not in UTF-8, first %s", err, ConversionAdvice)
 	}
 	return headerLocation{}, err
 }
 
-// columnIndexes returns where each column is among the cells, or nil if they are no header.
+// columnIndexes returns the index of each column name in cells, or nil if any is missing, meaning that the row is not a
+// header.
 func columnIndexes(cells, columns []string) (at []int) {
 	for _, column := range columns {
 		i := slices.IndexFunc(cells, func(cell string) bool { return matchesColumn(cell, column) })
@@ -189,15 +194,15 @@ func matchesColumn(cell, column string) bool {
 	return strings.EqualFold(strings.TrimSpace(cell), column)
 }
 
-// A parser is one run of [Read].
+// A parser holds the state of a single call to [Read].
 type parser struct {
 	columns    []string
 	separator  string
 	titleLines int
 	onRow      func(number int, cells []string) error
 
-	header  []string // the latest one, in lower case
-	indexes []int    // the columns' positions in it
+	header  []string // most recent header, lowercased
+	indexes []int    // index of each requested column in header
 
 	lineErrors LineErrors
 }
@@ -231,7 +236,7 @@ func (p *parser) handleRow(number int, record []string) error {
 		return p.checkUniqueColumns(record)
 	}
 	if isEmptyRow(record) {
-		return nil // A spreadsheet writes an empty row as separators alone.
+		return nil // Spreadsheets export an empty row as a line containing only separators.
 	}
 	if p.quoteSpansRows(record) {
 		return errors.New("a stray quote joins it with the rows below")
@@ -239,10 +244,10 @@ func (p *parser) handleRow(number int, record []string) error {
 	return p.onRow(number, record)
 }
 
-// quoteSpansRows reports whether a quoted cell holds the rest of its own row,
-// and ends in the same column of a later one.
-// That happens if an export quotes nothing, and customers type quotes.
-// If it ends in another column, the width is off.
+// quoteSpansRows reports whether stray quotes appear to have merged several rows into one record. This happens when an
+// export does not quote its fields and customers type quotation marks. If the closing quote is in a different column
+// than the opening one, the record has the wrong number of cells. If it is in the same column, the merge is detected by
+// counting the separators inside the quoted cell.
 func (p *parser) quoteSpansRows(record []string) bool {
 	for column, cell := range record {
 		first, rest, broken := strings.Cut(cell, "\n")
@@ -274,7 +279,7 @@ type LineErrors struct {
 	count       int
 }
 
-// Add records what is wrong with a line, unless err is nil.
+// Add records err for the given line number. It does nothing if err is nil.
 func (e *LineErrors) Add(number int, err error) {
 	if err == nil {
 		return
@@ -285,7 +290,7 @@ func (e *LineErrors) Add(number int, err error) {
 	}
 }
 
-// Err returns an error that counts the malformed lines and lists the first ones, or nil.
+// Err returns an error that reports the number of malformed lines and lists the first few, or nil if there are none.
 func (e *LineErrors) Err() error {
 	if e.count == 0 {
 		return nil

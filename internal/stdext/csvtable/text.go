@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 )
 
-// ConversionAdvice says how to convert a file to UTF-8 without damaging it.
+// ConversionAdvice tells the user how to convert a file to UTF-8 without corrupting its data.
 const ConversionAdvice = "convert it with a tool such as iconv (a spreadsheet would round long ids)"
 
 // DependsOnEncoding reports whether text has non-ASCII characters, and so cannot match in a file that uses a legacy
@@ -20,8 +20,8 @@ func DependsOnEncoding(text string) bool {
 	return strings.ContainsFunc(text, func(r rune) bool { return r >= utf8.RuneSelf })
 }
 
-// normalizeEncodingAndNewlines returns text in UTF-8, whose lines end in a line feed and begin without a
-// byte order mark.
+// normalizeEncodingAndNewlines returns a reader that converts UTF-16 to UTF-8, converts line endings to LF, and strips
+// byte order marks from the start of lines.
 func normalizeEncodingAndNewlines(r io.Reader) *chunkJoiningReader {
 	in := bufio.NewReader(r)
 	byteOrderMark, err := in.Peek(2)
@@ -37,12 +37,13 @@ func normalizeEncodingAndNewlines(r io.Reader) *chunkJoiningReader {
 	return &chunkJoiningReader{next: func() ([]byte, error) { return readNormalizedLine(in) }}
 }
 
-// chunkJoiningReader joins what next returns. A piece may come together with an error, which ends the text.
+// chunkJoiningReader concatenates the chunks returned by next until next returns an error. A chunk that accompanies the
+// error is still delivered.
 type chunkJoiningReader struct {
 	next     func() ([]byte, error)
 	unread   []byte
 	err      error
-	lastByte byte // of the latest piece
+	lastByte byte // last byte of the most recent chunk
 }
 
 // Read implements [io.Reader].
@@ -59,11 +60,11 @@ func (r *chunkJoiningReader) Read(to []byte) (int, error) {
 	return n, nil
 }
 
-// readNormalizedLine reads up to the next line feed. Python on Windows puts two carriage returns before it, and Excel
-// for Macintosh ends each line with a carriage return alone.
+// readNormalizedLine reads through the next LF and converts all line endings to LF. Besides CRLF, it handles CR CR LF,
+// written by Python on Windows, and a bare CR, written by Excel for Macintosh.
 func readNormalizedLine(in *bufio.Reader) ([]byte, error) {
 	line, err := in.ReadBytes('\n')
-	line = bytes.TrimPrefix(line, []byte(ByteOrderMark)) // An appended export brings its own.
+	line = bytes.TrimPrefix(line, []byte(ByteOrderMark)) // Each appended export may start with its own BOM.
 	if err == nil {
 		line = append(bytes.TrimRight(line, "\r\n"), '\n')
 	}
@@ -75,7 +76,7 @@ func readNormalizedLine(in *bufio.Reader) ([]byte, error) {
 	return line, err
 }
 
-// utf16Decoder returns a function that gives the next character in UTF-8.
+// utf16Decoder returns a function that reads the next UTF-16 character and returns it encoded as UTF-8.
 func utf16Decoder(in io.Reader, order binary.ByteOrder) func() ([]byte, error) {
 	var raw [2]byte
 	var encoded []byte

@@ -1,6 +1,6 @@
-// Package detachedctx makes the contexts of calls that must go on after their caller's context has ended, such as the
-// write of an outcome. In a container they get the time that they ask for. On AWS Lambda, none may pass the
-// invocation's end, which is the hard deadline.
+// Package detachedctx creates contexts for calls that must continue after the caller's context is canceled, such as
+// writing an outcome. In a container, these calls get their full timeout. On AWS Lambda, the timeout is capped at the
+// end of the invocation, which this package calls the hard deadline.
 package detachedctx
 
 import (
@@ -10,24 +10,25 @@ import (
 
 type hardDeadlineKey struct{}
 
-// WithHardDeadline sets the time at which open contexts from [WithTimeout] and [WithGracePeriod] end.
-// It does not end ctx itself.
+// WithHardDeadline returns a copy of ctx with a hard deadline, which caps the durations given to [WithTimeout] and
+// [WithGracePeriod]. The returned context itself is not canceled at that deadline.
 func WithHardDeadline(ctx context.Context, end time.Time) context.Context {
 	return context.WithValue(ctx, hardDeadlineKey{}, end)
 }
 
-// HardDeadline returns the time that [WithHardDeadline] has set, or the zero time.
+// HardDeadline returns the deadline set by [WithHardDeadline], or the zero time if there is none.
 func HardDeadline(ctx context.Context) time.Time {
 	end, _ := ctx.Value(hardDeadlineKey{}).(time.Time)
 	return end
 }
 
-// WithTimeout returns a context that ends after d, whatever happens to ctx.
+// WithTimeout returns a context that ignores the cancellation of ctx and expires after d, subject to the hard deadline.
 func WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), CapToHardDeadline(ctx, d))
 }
 
-// WithGracePeriod returns a context that ends d after ctx does, ignoring ctx's deadline.
+// WithGracePeriod returns a context that is canceled a grace period d after ctx is done. It does not inherit the
+// deadline of ctx.
 func WithGracePeriod(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	out, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(CapToHardDeadline(ctx, d), cancel) })
@@ -37,13 +38,14 @@ func WithGracePeriod(ctx context.Context, d time.Duration) (context.Context, con
 	}
 }
 
-// hardDeadlineGrace is how long after the hard deadline a Lambda function still waits for its work.
+// hardDeadlineGrace is how long a Lambda function keeps waiting for unfinished work after the hard deadline.
 const hardDeadlineGrace = time.Second
 
-// CapToHardDeadline shortens the time for a call that begins now.
+// CapToHardDeadline caps the timeout d so that a call starting now does not run past the hard deadline.
 //
-// A call keeps its time if nobody waits for it any more. Its handler has outlived the invocation in a process that
-// still runs, and a late outcome is better than none.
+// If the deadline passed so long ago that nothing is waiting for the call, d is returned unchanged. This happens when a
+// handler outlives its invocation in a process that is still running, and storing its outcome late is better than
+// losing it.
 func CapToHardDeadline(ctx context.Context, d time.Duration) time.Duration {
 	end := HardDeadline(ctx)
 	if end.IsZero() || time.Since(end) > hardDeadlineGrace {
@@ -52,8 +54,7 @@ func CapToHardDeadline(ctx context.Context, d time.Duration) time.Duration {
 	return min(d, time.Until(end))
 }
 
-// BatchSettleTimeout is how long the messages of a batch may take to be acked, nacked or dead-lettered, once the time
-// for storing their outcomes is over.
-// It is short, because a batch may have a hard deadline. The worker enforces it, and the Lambda adapter reserves time
-// for it.
+// BatchSettleTimeout is the time allowed for acking, nacking or dead-lettering the messages of a batch after the time
+// for storing their outcomes runs out. It is short because the batch may have a hard deadline. The worker enforces this
+// timeout, and the Lambda adapter reserves time for it.
 const BatchSettleTimeout = 800 * time.Millisecond

@@ -1,5 +1,5 @@
-// Package inheritedlog is the default logger of adapters, which are opened before the consumer whose
-// logger they inherit.
+// Package inheritedlog provides the default logger for adapters. Adapters inherit the consumer's logger but are created
+// before the consumer, so this logger's destination can be set later.
 package inheritedlog
 
 import (
@@ -12,16 +12,16 @@ import (
 // New returns a logger that writes to [slog.Default] until [SetTarget] is called.
 func New() *slog.Logger { return slog.New(&inheritedLoggerHandler{}) }
 
-// SetTarget sends all later records of late to target.
-// It does nothing if late is bound already or does not come from [New]. It is safe for concurrent use.
+// SetTarget redirects all subsequent output from the logger late to target. It does nothing if that logger already has
+// a target or was not created by [New]. It is safe for concurrent use.
 func SetTarget(late, target *slog.Logger) {
 	if h, ok := late.Handler().(*inheritedLoggerHandler); ok {
 		h.target.CompareAndSwap(nil, target)
 	}
 }
 
-// TargetSetter returns a function that calls [SetTarget] on late. A store or a sender offers it as InheritLogger in
-// its capabilities, and the consumer calls it with its own logger.
+// TargetSetter returns a function that calls [SetTarget] on the given logger. Stores and senders expose this function
+// as their InheritLogger capability, and the consumer calls it with its own logger.
 func TargetSetter(late *slog.Logger) func(*slog.Logger) {
 	return func(target *slog.Logger) { SetTarget(late, target) }
 }

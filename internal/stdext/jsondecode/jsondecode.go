@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// Decode keeps numbers exact: inside an interface they become [json.Number], not float64.
+// Decode decodes body into a T. To preserve precision, numbers in interface values become [json.Number], not float64.
 func Decode[T any](body []byte) (T, error) {
 	var v, zero T
 	if err := decodeInto(&v, body); err != nil {
@@ -33,12 +33,13 @@ func decodeInto(v any, body []byte) error {
 	return nil
 }
 
-// ErrNoMatchingField says that a struct has no field for any member of a non-empty object.
+// ErrNoMatchingField means that none of the members of a non-empty JSON object match a field of the target struct.
 var ErrNoMatchingField = errors.New("no member of the JSON object fits a field of the handler's type")
 
-// BodyDecodeFunc returns [Decode] for the message bodies of a handler. It allocates less if T holds no interface. It
-// also returns [ErrNoMatchingField], as for a body in an unexpected envelope. Otherwise the handler could succeed with
-// a zero T, and the corrected message could no longer run under the same idempotency key.
+// BodyDecodeFunc returns a function that decodes a handler's message bodies. The function is like [Decode] but
+// allocates less if T contains no interfaces. It also returns [ErrNoMatchingField] if the body matches none of T's
+// fields, for example because it is wrapped in an unexpected envelope. Without that check, the handler could succeed on
+// a zero T, and a corrected message with the same idempotency key could no longer be processed.
 func BodyDecodeFunc[T any]() func([]byte) (T, error) {
 	t := derefType(reflect.TypeFor[T]())
 	needsNumbers := containsInterface(t, map[reflect.Type]bool{})
@@ -51,7 +52,7 @@ func BodyDecodeFunc[T any]() func([]byte) (T, error) {
 				return zero, err
 			}
 		}
-		// A field that is set proves that a member fits, so a usual body is read only once.
+		// A nonzero field proves that some member matched, so a typical body does not need to be parsed again.
 		if needsMember && pointsToZero(reflect.ValueOf(&v)) && allFieldsUnknown[T](body) {
 			return zero, ErrNoMatchingField
 		}
@@ -73,27 +74,27 @@ func pointsToZero(v reflect.Value) bool {
 	return v.IsZero()
 }
 
-// isPlainStruct reports whether t is a struct without a decoder of its own.
+// isPlainStruct reports whether t is a struct that does not implement [json.Unmarshaler].
 func isPlainStruct(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct && !reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]())
 }
 
-// allFieldsUnknown reports whether body is an object with members, and T has a field for none of them.
+// allFieldsUnknown reports whether body is a non-empty JSON object in which no member matches a field of T.
 func allFieldsUnknown[T any](body []byte) bool {
-	members, _ := ParseObject(string(body)) // Any other value has no members.
+	members, _ := ParseObject(string(body)) // If body is not an object, members is empty.
 	return len(members) > 0 && !slices.ContainsFunc(members, func(m ObjectMember) bool {
 		return !IsUnknownField[T](m.Name)
 	})
 }
 
-// IsUnknownField reports whether T is a struct without a field for the member.
-// A type with its own decoder drops nothing.
+// IsUnknownField reports whether T is a struct with no field that matches the given JSON member name. A type with a
+// custom unmarshaler is assumed to accept every member.
 func IsUnknownField[T any](member string) bool {
 	t := derefType(reflect.TypeFor[T]())
 	if !isPlainStruct(t) {
 		return false
 	}
-	// Package json knows best how tags, case and embedded structs name a field.
+	// Probe encoding/json rather than reimplement its rules for tags, case folding and embedded structs.
 	probe, _ := json.Marshal(map[string]any{member: nil})
 	dec := json.NewDecoder(bytes.NewReader(probe))
 	dec.DisallowUnknownFields()
@@ -133,10 +134,11 @@ func redactError(err error) error {
 	return errors.New("no JSON value of the type asked for")
 }
 
-// An OrderedObject keeps the order of its members, and duplicate names. Its errors name no member of the input.
+// An OrderedObject is a JSON object that preserves member order and duplicate names. Errors from its methods never
+// include names taken from the input.
 type OrderedObject []ObjectMember
 
-// An ObjectMember is a name and its value.
+// An ObjectMember is a name/value pair in a JSON object.
 type ObjectMember struct {
 	Name  string
 	Value json.RawMessage
@@ -179,7 +181,7 @@ func (o OrderedObject) Has(name string) bool {
 	return false
 }
 
-// GetUnique returns the value of the only member with this name.
+// GetUnique returns the value of the named member, or an error if the member is missing or duplicated.
 func (o OrderedObject) GetUnique(name string) (value json.RawMessage, err error) {
 	n := 0
 	for _, m := range o {
@@ -209,7 +211,7 @@ func (o OrderedObject) HasStringValue(name, want string) bool {
 	return false
 }
 
-// GetString is [OrderedObject.GetUnique] for a string.
+// GetString is like [OrderedObject.GetUnique] but decodes the value as a string.
 func (o OrderedObject) GetString(name string) (s string, err error) {
 	raw, err := o.GetUnique(name)
 	if err != nil {
@@ -228,9 +230,9 @@ func decodeString(name string, raw json.RawMessage) (s string, _ error) {
 	return s, nil
 }
 
-// countReplacementChars counts the U+FFFD characters that a JSON string really contains. Go also decodes a lone
-// surrogate as U+FFFD, which would make different messages equal.
-// Escaped backslashes are removed first, as they start no escape.
+// countReplacementChars counts the U+FFFD characters, literal or escaped, in a raw JSON string. The count is used to
+// detect lone surrogates, which Go also decodes as U+FFFD and which could therefore make different messages look equal.
+// Escaped backslashes are removed first so that they are not mistaken for the start of an escape sequence.
 func countReplacementChars(raw string) int {
 	escapes := strings.ToLower(strings.ReplaceAll(raw, `\\`, "  "))
 	return strings.Count(raw, "\ufffd") + strings.Count(escapes, `\ufffd`)

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// ParsePointer reads RFC 6901, section 3. Every pointer has one spelling only,
-// so pointers can be compared as text.
+// ParsePointer splits a JSON Pointer (RFC 6901, section 3) into its tokens. Each pointer has only one valid spelling,
+// so pointers can be compared as strings.
 func ParsePointer(pointer string) ([]string, error) {
 	if pointer == "" {
 		return nil, nil
@@ -28,19 +28,19 @@ func ParsePointer(pointer string) ([]string, error) {
 	return tokens, nil
 }
 
-// Errors of [FieldPointer.ReadStringOrInteger].
+// Errors returned by [FieldPointer.ReadStringOrInteger].
 var (
 	ErrInvalidJSON  = errors.New("the body is not valid JSON")
 	ErrFieldMissing = errors.New("the body has no value")
 )
 
-// A FieldPointer is the place of an id or a time in a body.
+// A FieldPointer locates a field, such as an ID or a timestamp, in a JSON body.
 type FieldPointer struct {
-	pointer string // as errors name it
+	pointer string // used in error messages
 	tokens  []string
 }
 
-// NewFieldPointer takes a JSON Pointer to a part of a body.
+// NewFieldPointer parses a JSON Pointer, which must refer to a field rather than to the whole body.
 func NewFieldPointer(pointer string) (FieldPointer, error) {
 	tokens, err := ParsePointer(pointer)
 	if err != nil {
@@ -52,11 +52,11 @@ func NewFieldPointer(pointer string) (FieldPointer, error) {
 	return FieldPointer{pointer, tokens}, nil
 }
 
-// WholeBody points to a body that is a single value.
+// WholeBody returns a FieldPointer to the top-level value, for bodies that consist of a single string or number.
 func WholeBody() FieldPointer { return FieldPointer{pointer: "the top level"} }
 
-// ReadStringOrInteger returns the field's string, or the digits of its integer.
-// Null and a blank string count as absent.
+// ReadStringOrInteger returns the value of a string or integer field as text. Null values and blank strings are treated
+// as missing.
 func (f FieldPointer) ReadStringOrInteger(body []byte) (string, error) {
 	value, err := f.find(body)
 	if err != nil {
@@ -65,14 +65,14 @@ func (f FieldPointer) ReadStringOrInteger(body []byte) (string, error) {
 	if digits, ok := integerDigits(string(value)); ok {
 		return digits, nil
 	}
-	if value[0] != '"' { // 1.7e1 may be a rounded id.
+	if value[0] != '"' { // Reject numbers like 1.7e1, which could be an ID that lost precision.
 		return "", fmt.Errorf("the value at %s is neither a string nor a plain integer", f.pointer)
 	}
 	return f.decodeString(value)
 }
 
-// ReadAnyNumber is [FieldPointer.ReadStringOrInteger] for a time, where rounding does no harm.
-// It returns a number as it is spelled.
+// ReadAnyNumber is like [FieldPointer.ReadStringOrInteger] but accepts any number and returns it verbatim. It is meant
+// for timestamps, where rounding is harmless.
 func (f FieldPointer) ReadAnyNumber(body []byte) (string, error) {
 	value, err := f.find(body)
 	switch {
@@ -110,18 +110,20 @@ func (f FieldPointer) decodeString(value json.RawMessage) (string, error) {
 	return s, err
 }
 
-// maxExactFloatDigits is how many digits a float64 always keeps. A longer id may have been rounded to another id.
+// maxExactFloatDigits is the number of decimal digits that a float64 is guaranteed to preserve. A longer ID may have
+// been rounded to a different ID.
 const maxExactFloatDigits = 15
 
-// integerDigits returns the digits of a valid value such as 55 or 55.0.
-// CodeBuild's events spell integers the second way.
+// integerDigits returns the digits of a JSON integer written as either 55 or 55.0. CodeBuild events use the second
+// form. The value must be valid JSON.
 func integerDigits(value string) (digits string, ok bool) {
 	digits, wasFloat := strings.CutSuffix(value, ".0")
 	unsigned := strings.TrimPrefix(digits, "-")
 	return digits, strings.Trim(unsigned, "0123456789") == "" && (!wasFloat || len(unsigned) <= maxExactFloatDigits)
 }
 
-// childValue returns a member or element of a valid value, or nil.
+// childValue returns the object member or array element identified by token, or nil if there is none. The value must be
+// valid JSON.
 func childValue(value json.RawMessage, token string) (found json.RawMessage, _ error) {
 	var list []json.RawMessage
 	if value[0] == '[' && json.Unmarshal(value, &list) == nil {
@@ -129,10 +131,10 @@ func childValue(value json.RawMessage, token string) (found json.RawMessage, _ e
 			return list[i], nil
 		}
 	}
-	object, _ := ParseObject(string(value)) // Any other value has no members.
+	object, _ := ParseObject(string(value)) // If value is not an object, the result is empty.
 	alike := 0
 	for _, m := range object {
-		if strings.EqualFold(m.Name, token) { // encoding/json ignores case, so the handler might see another value.
+		if strings.EqualFold(m.Name, token) { // encoding/json ignores case, so the handler could see any of these.
 			alike++
 		}
 		if m.Name == token {

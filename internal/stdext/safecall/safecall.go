@@ -1,4 +1,4 @@
-// Package safecall keeps a panic in the application's code from ending the worker.
+// Package safecall prevents panics in application code from crashing the worker.
 package safecall
 
 import (
@@ -8,7 +8,7 @@ import (
 	"runtime"
 )
 
-// ErrGoexit stands for code that ended its goroutine instead of returning.
+// ErrGoexit indicates that a function called runtime.Goexit instead of returning.
 var ErrGoexit = errors.New("ended its goroutine")
 
 // RunInGoroutine runs f on its own goroutine and waits for it. A panic or runtime.Goexit in f becomes an error.
@@ -18,8 +18,8 @@ func RunInGoroutine(f func()) error {
 	return <-done
 }
 
-// Finally runs f on this goroutine, and then calls then with nil or the panic as an error.
-// After runtime.Goexit it does not return.
+// Finally runs f on the current goroutine and afterward invokes the callback, passing nil if f returned normally or an
+// error if it did not. If f calls runtime.Goexit, the callback still runs, but Finally does not return.
 func Finally(f func(), then func(panicErr error)) {
 	panicErr := ErrGoexit
 	defer func() {
@@ -32,7 +32,8 @@ func Finally(f func(), then func(panicErr error)) {
 	panicErr = nil
 }
 
-// Recover must be deferred. It turns a panic into the function's error. who names the code that is at fault.
+// Recover converts a panic into an error and stores it in *err. It must be deferred. The who argument identifies the
+// code that panicked.
 func Recover(err *error, who string) {
 	if v := recover(); v != nil {
 		*err = fmt.Errorf("%s %w", who, PanicToError(v))
@@ -42,8 +43,8 @@ func Recover(err *error, who string) {
 // PanicToError converts a recovered value to an error.
 func PanicToError(v any) error { return MarkLoggable(errors.New("panicked with " + PanicText(v))) }
 
-// PanicText describes a recovered value for a log. It quotes runtime errors, such as a nil dereference.
-// For other values it gives only the type, because they may hold parts of a payload.
+// PanicText describes a recovered value for logging. For a runtime error, such as a nil dereference, it returns the
+// error message. For any other value it returns only the type, because the value may contain payload data.
 func PanicText(v any) string {
 	if err, ok := v.(runtime.Error); ok {
 		return err.Error()
@@ -60,7 +61,8 @@ func RunErrInGoroutine(f func() error) error {
 	return err
 }
 
-// ReplacePanickingError replaces an error that panics when it is unwrapped, as a nil *url.Error does.
+// ReplacePanickingError returns a safe substitute if err panics when unwrapped, as a nil *url.Error does. Otherwise it
+// returns err.
 func ReplacePanickingError(err error) (out error) {
 	defer func() {
 		if recover() != nil {
@@ -71,8 +73,9 @@ func ReplacePanickingError(err error) (out error) {
 	return err
 }
 
-// MarkLoggable marks an error whose text quotes no payload and no key, by making it a [slog.LogValuer]. Logs show only
-// the type of an outbox sender's error, unless it has this mark. nil stays nil.
+// MarkLoggable marks err as safe to log by wrapping it in a [slog.LogValuer]. The error message must not contain
+// payloads or keys. If an error from an outbox sender is not marked, only its type is logged. MarkLoggable returns nil
+// if err is nil.
 func MarkLoggable(err error) error {
 	if err == nil {
 		return nil

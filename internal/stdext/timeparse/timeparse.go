@@ -1,5 +1,5 @@
-// Package timeparse reads an operation's creation time, so that the worker and the tools reject it in the same words.
-// It also writes long durations readably.
+// Package timeparse parses the creation time of an operation. The worker and the tools share it so that they report
+// invalid times with the same error messages. It also formats long durations for display.
 package timeparse
 
 import (
@@ -9,15 +9,17 @@ import (
 	"time"
 )
 
-// layoutOffsetWithoutColon is how CloudWatch's alarms and many Java programs write a time.
+// layoutOffsetWithoutColon is the timestamp format used by CloudWatch alarms and many Java programs.
 const layoutOffsetWithoutColon = "2006-01-02T15:04:05-0700"
 
-// maxUnixSeconds is in the year 2514. As milliseconds, it is in July 1970.
+// maxUnixSeconds is the upper bound for timestamps that are interpreted as seconds. It falls in the year 2514, or in
+// July 1970 if read as milliseconds.
 const maxUnixSeconds = 1 << 34
 
-// UnixAnyUnit reads a number of seconds, milliseconds, microseconds or nanoseconds, and tells the unit by its size. A
-// worker rejects old messages, because their idempotency records may have expired. Milliseconds read as seconds would
-// lie far in the future, and hide a message's age. A wrong guess here can only make a time older.
+// UnixAnyUnit parses a Unix timestamp in seconds, milliseconds, microseconds or nanoseconds, inferring the unit from
+// its magnitude. The unit matters because workers reject messages so old that their idempotency records may have
+// expired, and milliseconds misread as seconds would bypass that check by dating a message far in the future. If
+// UnixAnyUnit guesses wrong, the result can only be too old.
 func UnixAnyUnit(text string) (_ time.Time, ok bool) {
 	n, err := strconv.ParseFloat(text, 64)
 	if err != nil {
@@ -31,7 +33,8 @@ func UnixAnyUnit(text string) (_ time.Time, ok bool) {
 	return time.Time{}, false
 }
 
-// Parse reads an RFC 3339 time. An error begins with place, says what is wrong, and never quotes the text.
+// Parse parses an RFC 3339 timestamp. The place argument describes where the text came from and is used as the prefix
+// of any error. Errors explain the problem but never quote the text.
 func Parse(place, text string) (time.Time, error) {
 	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {
@@ -42,19 +45,20 @@ func Parse(place, text string) (time.Time, error) {
 		return t, fmt.Errorf("%s has no time zone; keep the key, and add Z for UTC or an offset such as +01:00", place)
 	case err != nil:
 		return t, fmt.Errorf("%s is not an RFC 3339 time such as 2026-01-31T12:00:00Z", place)
-	case t.IsZero(): // Zero means "age unknown", so the message would run at any age.
+	case t.IsZero(): // The zero time means "age unknown", so the message would bypass the age check.
 		return t, fmt.Errorf("%s is the first day of the year 1: the producer's time was never set", place)
 	}
 	return t, nil
 }
 
-// lacksOnlyZone recognizes the times that Python's datetime.utcnow and many databases write.
+// lacksOnlyZone reports whether text is valid RFC 3339 except for a missing time zone. Python's datetime.utcnow and
+// many databases produce such timestamps.
 func lacksOnlyZone(text string) bool {
 	_, err := time.Parse(time.RFC3339, text+"Z")
 	return err == nil
 }
 
-// FormatDays writes a duration of two days or more in days, because nobody recognizes 696h0m0s.
+// FormatDays formats d, using days for durations of two days or more because a value like 696h0m0s is hard to read.
 func FormatDays(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {
