@@ -36,7 +36,7 @@ func TestASecondRunOfAListRetriesNothingThatHasRunSince(t *testing.T) {
 			b.drain(c.second)
 			b.wantStatus("o1", dedupe.State(c.state))
 
-			wantTexts(t, b.does(retry, exitRejected), "too late for the list", "decided: 0")
+			wantTexts(t, b.does(retry, exitRejected), "the list may be outdated", "decided: 0")
 			wantTexts(t, b.does(retry+" --as-of "+listTime(), exitUsage), "--as-of is later than")
 			b.redriveAll(exitRejected)
 			b.wantPaid(c.paid...)
@@ -157,7 +157,7 @@ func TestAListDecidesOnlyTheStepThatWasChecked(t *testing.T) {
 		b.order("o1", 1200)
 		retry := "allow-retry --yes" + b.listFlags("unknown", "o1")
 		for _, line := range []string{retry, retry + " --step pay/*", retry + " --step note"} {
-			wantTexts(t, b.does(line, exitRejected), `its step "note/7" is unknown`)
+			wantTexts(t, b.does(line, exitRejected), `step "note/7" has an unknown outcome`)
 		}
 		b.does("allow-retry o1 --step pay-back --reason unpaid --yes", exitRejected)
 		b.wantState(keyOf("o1"), store.StateUnknown)

@@ -46,12 +46,12 @@ func TestARetryNeedsNoAttention(t *testing.T) {
 		h.wantSays(inspect, "a duplicate or a redrive runs it again", "Unless its message was just redriven")
 		h.leave("order-1", false, errors.New("still down"))
 		h.wantSays(list, underWay)
-		h.wantSays(inspect, "It runs again when its message arrives", "don't do its work by hand")
+		h.wantSays(inspect, "It will run again when its message arrives", "don't do the work by hand")
 		_, err := dedupetest.Do(t.Context(), h.dedupeClient(dedupe.Config{}), keyOf("order-1"), []byte("1"),
 			func(context.Context, *dedupe.Operation) (int, error) {
 				h.wantSays(list, underWay)
 				h.wantSays(list+" --json", `"retrying":true`)
-				h.wantSays(inspect, "A worker has claimed it", "Check again when that attempt has ended")
+				h.wantSays(inspect, "A worker has claimed it", "Check again when that attempt finishes")
 				return 0, errors.New("permanently down")
 			})
 		if err == nil {
@@ -71,7 +71,7 @@ func TestAllowRetrySaysWhenItRuns(t *testing.T) {
 		h.wantSays("allow-retry order-1 -o refund -t acme --reason x --yes",
 			"if still queued, is redelivered after its backoff, usually within an hour")
 		h.wantSays("inspect order-1 -o refund -t acme",
-			"returns by itself when its backoff ends, usually within an hour", "on Kafka with --brokers")
+			"is redelivered after its backoff, usually within an hour", "on Kafka with --brokers")
 	})
 }
 
@@ -95,7 +95,7 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 		s.wantState(keyOf("order-declined"), store.StateUnknown)
 		s.wantSays("list", "the account is closed (but")
 		s.wantSays("inspect order-declined -o refund -t acme",
-			"(but an earlier attempt may have taken effect)", "A retry was allowed before, and it may have run again",
+			"(but an earlier attempt may have taken effect)", "A retry was allowed earlier and may have run",
 			"until an operator resolves it")
 		s.does("terminate --verified order-declined -o refund -t acme --reason unpaid --yes", 0)
 		s.wantState(keyOf("order-declined"), store.StateTerminated)

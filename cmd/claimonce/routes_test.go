@@ -84,7 +84,7 @@ func TestNoRecordIsReadForAMovedLetterWithoutAType(t *testing.T) {
 		s.wantSays("redrive --default-operation refund "+onSQS, "it is completed") // Then the operator has said so.
 		s.wantSays("redrive 4:acme6:refundorder-18 "+onSQS, "no dead letters")
 		s.wantSays("redrive 4:acme6:refundorder-17 --yes "+onSQS,
-			"redrive!", "acme    ?          order-17 ", "any operation of the queue", "add --default-operation",
+			"redrive!", "acme    ?          order-17 ", "any operation on the queue", "add --default-operation",
 			"refunds: 1")
 		s.work(time.Minute)
 		s.wantState(mailKey("order-17"), store.StateCompleted)

@@ -126,7 +126,7 @@ func TestAProducersRecordIsNeverWorkDone(t *testing.T) {
 		b.wantPaid()
 		for command, want := range map[string]string{
 			"inspect order-1 -o refund -t acme": "SendTx wrote this record",
-			"redrive --queue refunds":           "SendTx has this worker's operation name",
+			"redrive --queue refunds":           "SendTx uses this worker's operation name",
 		} {
 			out := b.does(command, 0)
 			if !strings.Contains(out, want) || regexp.MustCompile(`\bdone\b|took effect|-v2`).MatchString(out) {

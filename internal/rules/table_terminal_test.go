@@ -79,11 +79,11 @@ func importCases() []stepCase {
 	declined := *startState{}.rules().Apply(&store.Record{Key: key}, asTerminated, ago(lease)).Next
 	overruled := *startState{}.rules().Apply(&declined, operatorResolve(store.StateCompleted), ago(lease)).Next
 	anyRequest := rules.Claim{Owner: "new", Fingerprint: requestB}
-	const hasRecord = "not allowed: it has a record"
+	const hasRecord = "not allowed: the key already has a record"
 	return []stepCase{
 		{"A key without a record is recorded as done", store.Record{Key: key}, imports, "applied → completed"},
 		{"So is one whose record has expired", expire(failed()), imports, "applied → completed: attempt 0"},
-		{"Not without a name", store.Record{Key: key}, anybody, "not allowed: an import must say who makes it"},
+		{"Not without a name", store.Record{Key: key}, anybody, "not allowed: an import requires an operator name"},
 		{"A record that may run again is left alone", retryable(), imports, hasRecord},
 		{"So is an unknown one", asked("pay started"), imports, hasRecord},
 		{"So is a failed one", failed(), imports, hasRecord},

@@ -100,9 +100,9 @@ func resetInterruptedStep(next *store.Record) {
 func (m *stateMachine) importRecord(e OperatorOverride) Decision {
 	switch {
 	case e.Operator == "":
-		return m.reject("an import must say who makes it")
+		return m.reject("an import requires an operator name")
 	case !m.isRecordAbsent():
-		return m.reject("it has a record, which an import never replaces")
+		return m.reject("the key already has a record, which an import never replaces")
 	}
 	// Initialize the record as a first claim would. Window is the retention period, and the fencing token starts at the
 	// current time so that it exceeds the token of any expired record with the same key.

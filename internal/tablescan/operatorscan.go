@@ -48,7 +48,7 @@ const (
 )
 
 // ErrStop can be returned by the callback of an [OnDemandScan] to stop the scan early without an error.
-var ErrStop = errors.New("the scan has found enough")
+var ErrStop = errors.New("scan stopped early")
 
 // Options holds the settings of an [OnDemandScan] that an operator can control.
 type Options struct {

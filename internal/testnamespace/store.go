@@ -32,7 +32,7 @@ func NewNamespace() *Namespace { return &Namespace{prefix: "test-" + rand.Text()
 // WrapStore validates the user's store and returns a view of it that is restricted to the namespace.
 func (n *Namespace) WrapStore(ctx context.Context, records store.Store) (*NamespacedStore, error) {
 	if records == nil {
-		return nil, errors.New("UseConfiguredStore is set, but the config has no Store; give it one on a test database")
+		return nil, errors.New("UseConfiguredStore is set, but the config has no Store; set one for a test database")
 	}
 	if check := records.Describe().Check; check != nil {
 		if err := check(ctx); err != nil && !errors.Is(err, store.ErrNoIndex) { // Plain jobs don't need the index.

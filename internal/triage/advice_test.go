@@ -234,7 +234,8 @@ func TestAdviceOnAnEndedOperationSaysThatItMayBePaidElsewhere(t *testing.T) {
 		triage.NewOrderWarning: failed, "settled in another way": terminated,
 	} {
 		text := fmt.Sprint(d.Advise(rec).Text)
-		if !strings.Contains(text, want) || strings.Contains(text, "without an effect") != (rec.State == failed.State) {
+		if !strings.Contains(text, want) ||
+			strings.Contains(text, "without taking effect") != (rec.State == failed.State) {
 			t.Errorf("%s: got %s, want %q, and only a failure to deny an effect", rec.State, text, want)
 		}
 	}

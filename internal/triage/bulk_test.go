@@ -134,7 +134,7 @@ func TestBulkSkipsARecordThatNeedsAnOperatorOfItsOwn(t *testing.T) {
 		"failed":             {declineOne, dedupe.StateTerminated, retryAll, "is failed, not terminated"},
 		"unknown":            {backlog.timeOut, dedupe.StateFailed, retryAll, "is unknown, not failed"},
 		"misspelled":         {stayQueued, dedupe.StateFailed, terminateAll, "is not_seen, not failed"},
-		"corrupt":            {corrupt, dedupe.StateFailed, retryAll, "corrupt, or from a newer version"},
+		"corrupt":            {corrupt, dedupe.StateFailed, retryAll, "corrupt or was written by a newer version"},
 		"retry completed":    {backlog.pay, dedupe.StateCompleted, retryAll, "never runs again"},
 		"retry crashed":      {backlog.crash, dedupe.StateRetryable, retryAll, "is unknown, not retryable"},
 		"terminate crashed":  {backlog.crash, dedupe.StateUnknown, terminateAll, "may have taken effect"},
@@ -167,7 +167,7 @@ func TestASecondRunOfAListRetriesNothingThatHasRunSince(t *testing.T) {
 			run(b, "x")
 			fresh := listOf(state, "x")
 
-			b.wantSkipped(list, retryAll, "too late for the list")
+			b.wantSkipped(list, retryAll, "the list may be outdated")
 			wantBulk(t, b.apply(plan), "[] [x: it has changed since the preview]")
 			if _, err := b.DecideBulk(t.Context(), done, triage.RateAndProgressOptions{}); !errors.Is(err,
 				triage.ErrIncompleteDecision) {

@@ -102,7 +102,7 @@ func TestAdviceForARejectedStepIsToRollBack(t *testing.T) {
 			b.attempt(job("x"), dedupe.SameKey(time.Hour), failsInStep(failure, "hold"))
 			b.attempt(job("x"), dedupe.SameKey(time.Hour), runsSteps("charge"))
 			advice := b.Advise(b.load("x"))
-			for _, want := range []string{says, "roll it back", "“hold” took effect", "don't do its work by hand"} {
+			for _, want := range []string{says, "roll it back", "“hold” took effect", "don't do the work by hand"} {
 				if !strings.Contains(fmt.Sprint(advice.Text), want) || !advice.Cause.NeedsAttention() {
 					t.Errorf("got %+v, want it to need attention, and to say %q", advice, want)
 				}

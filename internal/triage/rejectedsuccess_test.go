@@ -43,7 +43,7 @@ func TestToolsWarnAfterARejectedSuccess(t *testing.T) {
 				rec := b.load("x")
 				text := strings.Join(b.Advise(rec).Text, " ")
 				if b.StateOf(rec) != state || !strings.Contains(text, "may have paid outside a step") ||
-					strings.Contains(text, "without an effect") {
+					strings.Contains(text, "without taking effect") {
 					t.Errorf("got %s and %q, want %s and only the warning", b.StateOf(rec), text, state)
 				}
 			}

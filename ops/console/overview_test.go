@@ -227,7 +227,7 @@ func TestAProducersRecordIsNotShownAsWorkDone(t *testing.T) {
 		w.EditRecord("produced", func(r *store.Record) {
 			r.Outbox.SentAt, r.Attention.At = time.Now(), time.Time{}
 		})
-		w.OpenPage(operation("produced")).WantHTML(">Enqueued<", "does not say whether a worker has run them").
+		w.OpenPage(operation("produced")).WantHTML(">Enqueued<", "does not show whether a worker processed them").
 			WantAbsent("It took effect").WantAbsent("A worker claimed it")
 	})
 }

@@ -85,8 +85,8 @@ func ReadWithTitlesAndFooters(r io.Reader, columns []string, row func(number int
 	if text.lastByte == '\n' || text.lastByte == '"' && wholeRow {
 		return nil
 	}
-	return errors.New("its last line has no line break, so it may be cut short; download it again. " +
-		"If this provider's complete files end like that, append a line break")
+	return errors.New("the last line has no line break, so the file may be cut short; download it again. " +
+		"If this provider's files normally end without a line break, append one")
 }
 
 func trimCells(cells []string) []string {
@@ -133,10 +133,10 @@ func (p *parser) readFile(text io.Reader) error {
 // silently misread.
 func CheckEncoding(start []byte) error {
 	if bytes.IndexByte(start, 0) >= 0 {
-		return errors.New("it is UTF-16, or no text at all; save it as CSV in UTF-8")
+		return errors.New("the file is UTF-16 or is not a text file; save it as CSV in UTF-8")
 	}
 	if bytes.IndexByte(start, '\n') < 0 && bytes.IndexByte(bytes.TrimSpace(start), '\r') >= 0 {
-		return errors.New("its lines end in a bare carriage return; save it with Unix or Windows line ends")
+		return errors.New("lines end in a bare carriage return; save the file with Unix or Windows line endings")
 	}
 	return nil
 }
@@ -239,7 +239,7 @@ func (p *parser) handleRow(number int, record []string) error {
 		return nil // Spreadsheets export an empty row as a line containing only separators.
 	}
 	if p.quoteSpansRows(record) {
-		return errors.New("a stray quote joins it with the rows below")
+		return errors.New("a stray quote merges this row with the rows below")
 	}
 	return p.onRow(number, record)
 }
@@ -295,5 +295,5 @@ func (e *LineErrors) Err() error {
 	if e.count == 0 {
 		return nil
 	}
-	return fmt.Errorf("correct or remove its malformed lines (%d in all):\n%w", e.count, errors.Join(e.firstErrors...))
+	return fmt.Errorf("correct or remove the malformed lines (%d in all):\n%w", e.count, errors.Join(e.firstErrors...))
 }

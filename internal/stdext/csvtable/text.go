@@ -83,7 +83,7 @@ func utf16Decoder(in io.Reader, order binary.ByteOrder) func() ([]byte, error) {
 	unit := func() (rune, error) {
 		_, err := io.ReadFull(in, raw[:])
 		if errors.Is(err, io.ErrUnexpectedEOF) {
-			err = errors.New("it ends in the middle of a character; get the whole file")
+			err = errors.New("the file ends in the middle of a character; get a complete copy")
 		}
 		return rune(order.Uint16(raw[:])), err
 	}

@@ -28,13 +28,13 @@ func decodeInto(v any, body []byte) error {
 		return redactError(err)
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return errors.New("data after the JSON value")
+		return errors.New("unexpected data after the JSON value")
 	}
 	return nil
 }
 
 // ErrNoMatchingField means that none of the members of a non-empty JSON object match a field of the target struct.
-var ErrNoMatchingField = errors.New("no member of the JSON object fits a field of the handler's type")
+var ErrNoMatchingField = errors.New("no member of the JSON object matches a field of the handler's type")
 
 // BodyDecodeFunc returns a function that decodes a handler's message bodies. The function is like [Decode] but
 // allocates less if T contains no interfaces. It also returns [ErrNoMatchingField] if the body matches none of T's
@@ -123,15 +123,15 @@ func containsInterface(t reflect.Type, seen map[reflect.Type]bool) bool {
 func redactError(err error) error {
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		// e.Field is left out, because since Go 1.27 it includes the keys of maps, which come from the input.
-		return fmt.Errorf("the value at byte %d does not fit the type %s", e.Offset, e.Type)
+		return fmt.Errorf("the value at byte %d is not valid for type %s", e.Offset, e.Type)
 	}
 	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return fmt.Errorf("no valid JSON at byte %d", e.Offset)
+		return fmt.Errorf("invalid JSON at byte %d", e.Offset)
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return errors.New("the JSON value ends too early")
+		return errors.New("unexpected end of JSON input")
 	}
-	return errors.New("no JSON value of the type asked for")
+	return errors.New("cannot decode the JSON value into the requested type")
 }
 
 // An OrderedObject is a JSON object that preserves member order and duplicate names. Errors from its methods never
@@ -148,25 +148,25 @@ type ObjectMember struct {
 func ParseObject(text string) (o OrderedObject, err error) {
 	d := json.NewDecoder(strings.NewReader(text))
 	if t, err := d.Token(); err != nil || t != json.Delim('{') {
-		return nil, errors.New("it is not a JSON object")
+		return nil, errors.New("not a JSON object")
 	}
 	for d.More() {
 		name, err := d.Token()
 		if err != nil {
-			return o, errors.New("it is not valid JSON")
+			return o, errors.New("not valid JSON")
 		}
 		m := ObjectMember{}
 		m.Name, _ = name.(string) // names are always strings
 		if err := d.Decode(&m.Value); err != nil {
-			return o, errors.New("it is not valid JSON")
+			return o, errors.New("not valid JSON")
 		}
 		o = append(o, m)
 	}
 	if _, err := d.Token(); err != nil {
-		return o, errors.New("it is not valid JSON")
+		return o, errors.New("not valid JSON")
 	}
 	if strings.TrimLeft(text[d.InputOffset():], " \t\r\n") != "" {
-		return o, errors.New("there is more after its end")
+		return o, errors.New("trailing data after the JSON object")
 	}
 	return o, nil
 }
@@ -191,7 +191,7 @@ func (o OrderedObject) GetUnique(name string) (value json.RawMessage, err error)
 		}
 	}
 	if n != 1 {
-		return nil, fmt.Errorf("it has %d members %s, want one", n, name)
+		return nil, fmt.Errorf("found %d fields named %s, want exactly one", n, name)
 	}
 	return value, nil
 }
@@ -222,10 +222,10 @@ func (o OrderedObject) GetString(name string) (s string, err error) {
 
 func decodeString(name string, raw json.RawMessage) (s string, _ error) {
 	if raw[0] != '"' || json.Unmarshal(raw, &s) != nil {
-		return "", fmt.Errorf("its %s is not a string", name)
+		return "", fmt.Errorf("the %s is not a string", name)
 	}
 	if replaced := strings.Count(s, "\ufffd"); replaced > 0 && replaced > countReplacementChars(string(raw)) {
-		return "", fmt.Errorf("its %s is not valid Unicode", name)
+		return "", fmt.Errorf("the %s is not valid Unicode", name)
 	}
 	return s, nil
 }

@@ -19,11 +19,11 @@ func TestErrorsSayWhereAndQuoteNothing(t *testing.T) {
 		At    time.Time
 	}
 	for body, want := range map[string]string{
-		`{"cards":{"secret":{"cents":"secret"}}}`: "does not fit the type int",
-		`{"at":"secret"}`:                         "no JSON value of the type",
+		`{"cards":{"secret":{"cents":"secret"}}}`: "is not valid for type int",
+		`{"at":"secret"}`:                         "cannot decode the JSON value",
 		`"secret"`:                                "the value at byte",
-		`secret`:                                  "no valid JSON at byte 1",
-		`{"secret"`:                               "ends too early",
+		`secret`:                                  "invalid JSON at byte 1",
+		`{"secret"`:                               "unexpected end",
 		`{} "secret"`:                             "data after",
 	} {
 		_, err := jsondecode.BodyDecodeFunc[order]()([]byte(body))

@@ -66,7 +66,7 @@ func RunErrInGoroutine(f func() error) error {
 func ReplacePanickingError(err error) (out error) {
 	defer func() {
 		if recover() != nil {
-			out = MarkLoggable(fmt.Errorf("an error of type %T that cannot be read, as a nil pointer cannot", err))
+			out = MarkLoggable(fmt.Errorf("an error of type %T cannot be read; it may be a nil pointer", err))
 		}
 	}()
 	_ = errors.Is(err, ErrGoexit) // walks the whole chain

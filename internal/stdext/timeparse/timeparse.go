@@ -46,7 +46,7 @@ func Parse(place, text string) (time.Time, error) {
 	case err != nil:
 		return t, fmt.Errorf("%s is not an RFC 3339 time such as 2026-01-31T12:00:00Z", place)
 	case t.IsZero(): // The zero time means "age unknown", so the message would bypass the age check.
-		return t, fmt.Errorf("%s is the first day of the year 1: the producer's time was never set", place)
+		return t, fmt.Errorf("%s is the zero time (January 1, year 1): the producer never set it", place)
 	}
 	return t, nil
 }
