@@ -40,7 +40,7 @@ func finalizeStepsOnCompletion(next *store.Record) {
 // LastStepDeclined reports whether the handler succeeded even though the last step that ran was declined. Monitoring
 // counts such operations because no fallback step made up for the decline.
 func LastStepDeclined(rec *store.Record) bool {
-	if rec.State != store.StateCompleted || rec.EndedBy != "" { // Resolving a record manually confirms that it took effect.
+	if rec.State != store.StateCompleted || rec.EndedBy != "" { // Manual resolution confirms the side effect.
 		return false
 	}
 	for _, step := range slices.Backward(rec.Steps) {
