@@ -11,9 +11,10 @@ import (
 	"github.com/claimonce/claimonce/localstack/localtest"
 )
 
-// A stack needs a test, a server and real time, so these examples are only compiled. readme_test.go runs the first.
+// These examples are compiled but not run, because a Stack needs a running test, a server and a real clock.
+// readme_test.go runs a version of the first one.
 
-// Run works off the queue with your worker's config.
+// Run starts a worker with your config and processes messages until the queue is empty.
 func ExampleStack_Run() {
 	_ = func(t *testing.T) { // func TestWorkerOnSQS(t *testing.T)
 		cfg := consumer.Config{ // Use your program's config. Run redirects its queue and table.
@@ -45,7 +46,8 @@ func ExampleStack_Wait() {
 	}
 }
 
-// startProgram stands for your own function. Use exec.CommandContext with t.Context, so the program ends with the test.
+// startProgram is a placeholder for your own function. Use exec.CommandContext with t.Context so that the program is
+// killed when the test ends.
 func startProgram(t *testing.T, env []string) {
 	t.Helper()
 	t.Log("starting ./worker with", len(env), "variables")

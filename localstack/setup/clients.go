@@ -18,10 +18,10 @@ import (
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
 )
 
-// loadAWSConfig reads the SDK's endpoints and region, but never the user's secret key. So AWS rejects every call, even
-// through a tunnel that looks like an emulator.
+// loadAWSConfig loads the SDK's endpoint and region settings but never uses the user's secret key. This ensures that
+// real AWS rejects every call, even one made through a tunnel that looks like an emulator.
 func (o options) loadAWSConfig(ctx context.Context) (aws.Config, error) {
-	keyID := cmp.Or(os.Getenv("AWS_ACCESS_KEY_ID"), "test") // Some emulators keep each key's resources apart.
+	keyID := cmp.Or(os.Getenv("AWS_ACCESS_KEY_ID"), "test") // Some emulators isolate resources by access key.
 	cfg, err := config.LoadDefaultConfig(ctx,
 		config.WithRegion(o.region),
 		config.WithDefaultRegion("us-east-1"),
@@ -40,10 +40,10 @@ type clients struct {
 	dynamo *dynamodb.Client
 }
 
-// newClients fails unless each service that the flags need has an emulator.
-// It asks the clients for their endpoints, because only the SDK knows which variable or profile wins.
+// newClients creates the AWS clients. It fails unless every service that the flags require has an emulator endpoint. It
+// reads the endpoints from the clients, because only the SDK knows which variable or profile takes precedence.
 func (o options) newClients(cfg aws.Config) (clients, error) {
-	// The flag is set on each client. On the configuration, AWS_ENDPOINT_URL_SQS would win over it.
+	// Apply -endpoint to each client. If it were set on the shared config, AWS_ENDPOINT_URL_SQS would override it.
 	var endpoint *string
 	if o.endpoint != "" {
 		endpoint = &o.endpoint

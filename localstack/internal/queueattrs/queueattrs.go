@@ -1,6 +1,5 @@
-// Package queueattrs holds the settings of a worker's SQS queues,
-// so that a test gets the same queues as the setup program.
-// The documentation of that program explains them.
+// Package queueattrs defines the attributes of a worker's SQS queues, so that tests and the setup command create
+// identically configured queues. The setup command's documentation explains the values.
 package queueattrs
 
 import "fmt"
@@ -12,12 +11,12 @@ const MaxReceives = 100
 func DeadLetterAttributes() map[string]string {
 	return map[string]string{
 		"MaximumMessageSize":     "1048576",
-		"MessageRetentionPeriod": "1209600", // 14 days, the longest there is
+		"MessageRetentionPeriod": "1209600", // 14 days, the maximum
 	}
 }
 
-// RedriveAllowPolicy returns the attribute that reserves a dead-letter queue for one queue. Without it, any queue of
-// the account can add dead letters, which a redrive then gives to the worker.
+// RedriveAllowPolicy returns the attribute that restricts a dead-letter queue to one source queue. Without it, any
+// queue in the account could add dead letters, and a redrive would then deliver them to the worker.
 func RedriveAllowPolicy(queueARN string) map[string]string {
 	return map[string]string{
 		"RedriveAllowPolicy": fmt.Sprintf(`{"redrivePermission":"byQueue","sourceQueueArns":[%q]}`, queueARN),
@@ -28,7 +27,7 @@ func RedriveAllowPolicy(queueARN string) map[string]string {
 func WorkerQueueAttributes(deadLetterARN string, maxReceives int) map[string]string {
 	policy := fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":%d}`, deadLetterARN, maxReceives)
 	return map[string]string{
-		"MaximumMessageSize":            "1040384", // leaves 8 KiB for the reason of a dead letter
+		"MaximumMessageSize":            "1040384", // leaves 8 KiB for the dead-letter reason
 		"MessageRetentionPeriod":        "345600",  // 4 days
 		"ReceiveMessageWaitTimeSeconds": "20",      // long polling by default
 		"VisibilityTimeout":             "60",      // matches the worker's lease

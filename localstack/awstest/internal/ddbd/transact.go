@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/attr"
 )
 
-// Limits of transactions, from
+// Transaction limits, from
 // https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/transaction-apis.html
 const (
 	maxTransactItems   = 100
@@ -23,7 +23,7 @@ type transactItem struct {
 	Put, Update, Delete, ConditionCheck *writeInput
 }
 
-// operation returns the item's only operation.
+// operation returns the operation that i specifies, or an error if it does not specify exactly one.
 func (i transactItem) operation() (kind itemWriteKind, in *writeInput, err error) {
 	n := 0
 	for k, w := range []*writeInput{i.Put, i.Update, i.Delete, i.ConditionCheck} {
@@ -85,13 +85,13 @@ func checkTransactCount(n int) error {
 	return nil
 }
 
-// transaction is a TransactWriteItems in progress.
+// transaction is a TransactWriteItems request in progress.
 type transaction struct{ ops []*transactOp }
 
-// transactOp is one operation with what it found and what it would store.
+// transactOp is one operation of a transaction, along with the existing item and the item that would replace it.
 type transactOp struct {
 	*validatedItemWrite
-	keyErr          error // why the key does not fit the table, nil if it does
+	keyErr          error // non-nil if the key or item is invalid for the table
 	conditionFailed bool
 	old             attr.Item
 	item            attr.Item
@@ -113,7 +113,8 @@ func (s *Server) prepareTransaction(in *transactWriteInput) (*transaction, error
 		if kind == kindUpdate && w.UpdateExpression == nil {
 			return nil, missingMemberError(fmt.Sprintf("transactItems.%d.member.update.updateExpression", i+1))
 		}
-		// The limit applies to the request, not to the stored items, so large items may be deleted.
+		// The limit applies to the size of the request, not of the stored items, so a transaction can delete items that
+		// together exceed it.
 		payload += w.size()
 		if payload > maxTransactBytes {
 			return nil, validationError("Transaction payload size cannot exceed %d bytes", maxTransactBytes)
@@ -139,9 +140,9 @@ func (s *Server) prepareTransaction(in *transactWriteInput) (*transaction, error
 	return tx, nil
 }
 
-// evaluate tries every operation on the state before the transaction. All are on
-// different items, so none sees another. An item or key that does not fit its table
-// cancels the transaction before any condition is checked, and only the first such fault is named.
+// evaluate checks every operation against the state before the transaction and returns a cancellation reason for each.
+// The operations target different items, so they cannot affect one another. A key or item that is invalid for its table
+// cancels the transaction before any condition is checked, and only the first such error is reported.
 func (tx *transaction) evaluate() []cancellationReason {
 	reasons := make([]cancellationReason, len(tx.ops))
 	for i := range reasons {
@@ -178,7 +179,7 @@ func (st *transactOp) evaluate() cancellationReason {
 	return cancellationReason{Code: "None"}
 }
 
-// transactionCanceledError returns the error for a transaction with any reason other than "None".
+// transactionCanceledError returns a TransactionCanceledException, or nil if every reason is "None".
 func transactionCanceledError(reasons []cancellationReason) error {
 	codes := make([]string, len(reasons))
 	failed := false
@@ -195,8 +196,9 @@ func transactionCanceledError(reasons []cancellationReason) error {
 	return e
 }
 
-// meterCapacity bills a canceled transaction like one that went through: both have been prepared.
-// One that was not even tried is free.
+// meterCapacity returns the capacity that the transaction consumes. A canceled transaction is billed like a committed
+// one because both go through the prepare phase. A transaction that is canceled before evaluation because of an invalid
+// key or item is free.
 func (tx *transaction) meterCapacity() capacityMeters {
 	var all capacityMeters
 	for _, st := range tx.ops {
@@ -214,7 +216,7 @@ func (tx *transaction) meterCapacity() capacityMeters {
 	return all
 }
 
-// size is the item's or key's and the values' share of the payload.
+// size returns the number of bytes that the item, key and expression values contribute to the transaction's payload.
 func (in *writeInput) size() int {
 	return in.Item.BilledBytes() + in.Key.BilledBytes() + attr.Item(in.ExpressionAttributeValues).BilledBytes()
 }
@@ -230,7 +232,7 @@ type transactWriteInput struct {
 	ReturnConsumedCapacity      string
 	ReturnItemCollectionMetrics string
 
-	// digest tells whether a token comes back with another request.
+	// digest is a hash of the request, used to detect a token that is reused with different parameters.
 	digest [sha256.Size]byte
 }
 
@@ -266,8 +268,8 @@ func (in *transactWriteInput) check() error {
 	return checkReturnConsumedCapacity(in.ReturnConsumedCapacity)
 }
 
-// transactionTokenCache remembers the transactions of the last window. SDKs send a token with every
-// transaction, so forgetting must not cost a walk over all of them.
+// transactionTokenCache holds the transactions committed within the last tokenWindow. SDKs send a token with every
+// transaction, so the cache can grow large and eviction must not scan all of it.
 type transactionTokenCache struct {
 	byToken map[string]transactionTokenEntry
 	order   []string // oldest first, which is also the order of expiry
@@ -280,21 +282,22 @@ func (c *transactionTokenCache) evictExpired(now time.Time) {
 	}
 }
 
-// transactionTokenEntry remembers a transaction that went through.
+// transactionTokenEntry describes a committed transaction.
 type transactionTokenEntry struct {
 	digest  [sha256.Size]byte
 	expires time.Time
 	items   []itemRef
 }
 
-// itemRef is where a transaction wrote.
+// itemRef identifies an item that a transaction operates on.
 type itemRef struct {
 	table *table
 	key   rowKey
 }
 
-// replayTransaction responds to a transaction whose token already went through; nil, nil means that it
-// has to run. A canceled one is not cached, so its token may be used again.
+// replayTransaction returns the response to a retry of a transaction that was already committed with the same token. It
+// returns nil, nil if the transaction still has to run. Canceled transactions are not cached, so their tokens can be
+// reused.
 func (s *Server) replayTransaction(in *transactWriteInput) (any, error) {
 	s.tokens.evictExpired(time.Now())
 	r, ok := s.tokens.byToken[in.ClientRequestToken]
@@ -305,7 +308,7 @@ func (s *Server) replayTransaction(in *transactWriteInput) (any, error) {
 		return nil, apiError(codeTokenMismatch, "The provided request parameters do not match the parameters of the "+
 			"previous request with the same client token")
 	}
-	// The service serves the repeat from a read of the items and bills it so.
+	// DynamoDB handles a repeated request by reading the items, so it bills read capacity.
 	var all capacityMeters
 	for _, p := range r.items {
 		all.forTable(p.table).addRead(p.table.rows.get(p.key).BilledBytes(), true, nil)

@@ -64,13 +64,12 @@ func (s *Server) describeTimeToLive(in *tableNameInput) (any, error) {
 	return map[string]any{"TimeToLiveDescription": d}, nil
 }
 
-// maxTTLAge is how long ago an item may have expired for the service still to delete it.
+// maxTTLAge is the cutoff for TTL deletion: DynamoDB does not delete items that expired longer ago than this.
 const maxTTLAge = 5 * 365 * 24 * time.Hour
 
-// DeleteExpired does what the service's background process may do at any time after an
-// item expired: it deletes the items whose TTL attribute lies before now, in every table
-// with TTL on, and returns how many. Deletion is free of charge. Items that expired more
-// than five years ago are left alone, as documented at
+// DeleteExpired simulates DynamoDB's background TTL deletion, which may happen at any time after an item expires. In
+// every table with TTL enabled, it deletes the items that expired before now, and it returns the number deleted. The
+// deletions consume no capacity. Items that expired more than five years ago are kept, as documented at
 // https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/time-to-live-ttl-before-you-start.html
 func (s *Server) DeleteExpired(now time.Time) int {
 	s.mu.Lock()

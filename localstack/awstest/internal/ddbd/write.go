@@ -78,8 +78,8 @@ func (s *Server) commitItemWrite(m *validatedItemWrite, old, item attr.Item) {
 	m.table.putOrDeleteItem(m.key, old, item)
 }
 
-// addFailedWrite bills a write whose condition failed: the larger of the stored and the
-// wanted item, nothing for the indexes.
+// addFailedWrite bills a write whose condition failed. The cost is based on the stored item or the item that would have
+// been written, whichever is larger. Indexes are not billed.
 func (cm *capacityMeter) addFailedWrite(m *validatedItemWrite, old attr.Item) {
 	wanted, err := m.itemAfterWrite(old)
 	if err != nil {
@@ -96,7 +96,7 @@ func conditionFailedError(m *validatedItemWrite, old attr.Item) *wire.Error {
 	return e
 }
 
-// selectReturnValues picks what ReturnValues asks for.
+// selectReturnValues returns the attributes requested by the ReturnValues parameter.
 func selectReturnValues(mode string, update *expr.Update, old, item attr.Item) attr.Item {
 	switch mode {
 	case "ALL_OLD":
@@ -119,12 +119,11 @@ func updatedAttributes(update *expr.Update, item attr.Item) attr.Item {
 	return expr.NewProjection(update.Paths()).Apply(item)
 }
 
-// writeInput is what PutItem, UpdateItem, DeleteItem and the parts of TransactWriteItems
-// have in common.
+// writeInput holds the parameters of PutItem, UpdateItem, DeleteItem, or one operation of TransactWriteItems.
 type writeInput struct {
 	TableName           string
-	Item                attr.Item // Put
-	Key                 attr.Item // all others
+	Item                attr.Item // used only by Put
+	Key                 attr.Item // used by every operation except Put
 	UpdateExpression    *string
 	ConditionExpression *string
 	expressionPlaceholders
@@ -145,15 +144,15 @@ const (
 	kindCheck
 )
 
-// validatedItemWrite is a validated write that has not looked at the stored item yet.
+// validatedItemWrite is a write that has been validated but not yet evaluated against the stored item.
 type validatedItemWrite struct {
 	table     *table
 	kind      itemWriteKind
 	key       rowKey
-	item      attr.Item // the item to put; else the key
+	item      attr.Item // the full item for a put, otherwise just the key
 	update    *expr.Update
 	cond      expr.Condition
-	returnOld bool // in a failed condition's error
+	returnOld bool // whether to include the old item in the error if the condition fails
 }
 
 // parseAndValidateItemWrite validates everything that does not depend on the key or the stored item.
@@ -217,8 +216,9 @@ func (in *writeInput) check(kind itemWriteKind) error {
 	return nil
 }
 
-// checkRequest finds errors that show in the request alone. They make DynamoDB reject a whole transaction, while other
-// errors cancel it. This is undocumented; see the recorded responses of paritysuite/dynamodb-conformance on GitHub.
+// checkRequest checks for errors that are evident from the request alone. DynamoDB rejects a transaction outright for
+// these errors, whereas it cancels the transaction for others. This behavior is undocumented; see the responses
+// recorded in paritysuite/dynamodb-conformance on GitHub.
 func (w *validatedItemWrite) checkRequest() error {
 	if w.kind == kindPut && w.item.BilledBytes() > attr.MaxItemSize {
 		return validationError("Item size has exceeded the maximum allowed size")
@@ -231,7 +231,7 @@ func (w *validatedItemWrite) checkRequest() error {
 	return nil
 }
 
-// resolveKey validates the item or key against the table and finds where it belongs.
+// resolveKey validates the item or key against the table's schema and sets w.key.
 func (w *validatedItemWrite) resolveKey() error {
 	if err := w.checkRequest(); err != nil {
 		return err
@@ -266,12 +266,12 @@ func (w *validatedItemWrite) checkUpdatePaths() error {
 	return nil
 }
 
-// conditionHolds evaluates the condition on the stored item, nil for none.
+// conditionHolds reports whether the stored item satisfies the condition. old is nil if the item does not exist.
 func (w *validatedItemWrite) conditionHolds(old attr.Item) bool {
 	return w.cond == nil || w.cond.Eval(old)
 }
 
-// itemAfterWrite is the item after the write, nil if there is none then.
+// itemAfterWrite returns the item as it would be after the write, or nil if it would not exist.
 func (w *validatedItemWrite) itemAfterWrite(old attr.Item) (attr.Item, error) {
 	switch w.kind {
 	case kindPut:

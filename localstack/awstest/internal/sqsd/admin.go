@@ -29,7 +29,8 @@ type createQueueInput struct {
 
 const fifoSuffix = ".fifo"
 
-// checkFIFOName says whether the queue is a FIFO queue: name and attribute must agree.
+// checkFIFOName validates the queue name and reports whether the request is for a FIFO queue. The name must end in
+// .fifo if and only if the FifoQueue attribute is true.
 func (in createQueueInput) checkFIFOName() (fifo bool, apiErr *wire.Error) {
 	name, suffix := strings.CutSuffix(in.QueueName, fifoSuffix)
 	switch v, given := in.Attributes["FifoQueue"]; {
@@ -94,10 +95,10 @@ func (h apiHandler) getQueueURL(in queueAdminInput) (any, *wire.Error) {
 type listQueuesInput struct {
 	QueueNamePrefix string
 	MaxResults      *int
-	NextToken       string // the last name of the page before
+	NextToken       string // the last queue name on the previous page
 }
 
-// listQueueNames gives the names after the token that have the prefix, and the token of the next page.
+// listQueueNames returns one page of the queue names that match the prefix, along with the token for the next page.
 func (s *Server) listQueueNames(in listQueuesInput) (names []string, next string, apiErr *wire.Error) {
 	limit := maxQueuesListed
 	if in.MaxResults != nil {
@@ -114,7 +115,7 @@ func (s *Server) listQueueNames(in listQueuesInput) (names []string, next string
 			names = append(names, name)
 			continue
 		}
-		if in.MaxResults != nil { // without it the list just ends
+		if in.MaxResults != nil { // without MaxResults, the list is truncated and no token is returned
 			next = names[limit-1]
 		}
 		break
@@ -151,7 +152,7 @@ func (h apiHandler) deleteQueue(in queueAdminInput) (any, *wire.Error) {
 		return nil, err
 	}
 	delete(h.queues, q.name)
-	q.wakePolls() // polls learn that it is gone
+	q.wakePolls() // let waiting polls see that the queue was deleted
 	return nil, nil
 }
 
@@ -165,14 +166,14 @@ func (h apiHandler) purgeQueue(in queueAdminInput) (any, *wire.Error) {
 	for _, m := range slices.Collect(maps.Values(q.byID)) {
 		q.remove(m)
 	}
-	q.recentSends = fifoDedupCache{} // SQS forgets the deduplication ids too.
+	q.recentSends = fifoDedupCache{} // On SQS, a purge also clears the deduplication IDs.
 	return nil, nil
 }
 
 // attributeRange holds a setting's default, minimum and maximum.
 type attributeRange struct{ def, low, high int }
 
-// numericAttributeRanges are the numeric settings of a queue, in the units of the API.
+// numericAttributeRanges returns the default and valid range of each numeric queue attribute, in the API's units.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SetQueueAttributes.html
 func numericAttributeRanges() map[string]attributeRange {
 	const day = 24 * 60 * 60
@@ -185,7 +186,7 @@ func numericAttributeRanges() map[string]attributeRange {
 	}
 }
 
-// fifoAttributeAllowedValues are settings of FIFO queues only; the first choice is the default.
+// fifoAttributeAllowedValues returns the allowed values of each FIFO-only attribute. The first value is the default.
 func fifoAttributeAllowedValues() map[string][]string {
 	return map[string][]string{
 		"FifoQueue":                 {"true"},
@@ -195,7 +196,7 @@ func fifoAttributeAllowedValues() map[string][]string {
 	}
 }
 
-// passThroughSettings are kept as given, or checked elsewhere.
+// passThroughSettings returns the names of the attributes that are either stored unchecked or validated separately.
 func passThroughSettings() []string {
 	return []string{
 		"Policy", "RedrivePolicy", "RedriveAllowPolicy", "KmsMasterKeyId",
@@ -238,7 +239,7 @@ func (s *Server) applyAttributes(q *queue, attributes map[string]string) *wire.E
 	return nil
 }
 
-// normalizeAttribute checks one setting and gives it the form in which it is kept and compared.
+// normalizeAttribute validates an attribute value and returns the canonical form in which it is stored and compared.
 func (s *Server) normalizeAttribute(q *queue, name, v string) (string, *wire.Error) {
 	if b, ok := numericAttributeRanges()[name]; ok {
 		n, err := strconv.Atoi(v)
@@ -302,7 +303,7 @@ func (h apiHandler) getQueueAttributes(in queueAdminInput) (any, *wire.Error) {
 	}{out}, nil
 }
 
-// allAttributes returns a queue's settings and counts. The caller holds mu.
+// allAttributes returns a queue's settings and message counts. The caller holds mu.
 func (s *Server) allAttributes(q *queue) map[string]string {
 	visible, inFlight, delayed := q.messageCounts(time.Now())
 	all := maps.Clone(q.attributes)

@@ -1,11 +1,13 @@
-// Package sqsd is an in-process SQS. It has standard and FIFO queues, long polls, visibility timeouts, delays,
-// dead-letter queues, move tasks, batches and limits.
+// Package sqsd is an in-process SQS emulator. It supports standard and FIFO queues, long polling, visibility timeouts,
+// delays, dead-letter queues, message move tasks and batches, and it enforces SQS's limits.
 //
-// It runs no goroutine: each call works out from the clock what has expired. A long poll waits on a channel that any
-// change to its queue closes, and on a timer for the next message to become visible. The poll creates both itself, so
-// testing/synctest counts it as blocked wherever the queue was created.
+// The server has no background goroutines. Instead, each call checks the clock to determine what has expired. A long
+// poll waits on a channel that is closed when its queue changes, and on a timer that fires when the next message
+// becomes visible. The poll creates both itself, so testing/synctest considers it durably blocked even if the queue was
+// created outside the bubble.
 //
-// Where AWS leaves an outcome open, sqsd picks the harder case for a client. For example, a standard queue accepts a
-// delete with an old receipt handle but keeps the message. AWS's delays and quotas are not copied: counts are exact,
-// purges and move tasks finish at once, and a deleted queue's name is free at once.
+// Where AWS leaves behavior unspecified, sqsd chooses the outcome that is harder for a client to handle. For example, a
+// standard queue accepts a delete with a stale receipt handle but keeps the message. AWS's propagation delays and
+// quotas are not emulated: message counts are exact, purges and move tasks finish immediately, and a deleted queue's
+// name can be reused right away.
 package sqsd

@@ -8,14 +8,15 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/wire"
 )
 
-// messageGroup is the messages of one MessageGroupId of a FIFO queue.
+// messageGroup holds the messages in a FIFO queue that share a MessageGroupId.
 type messageGroup struct {
-	list []*message // in the order of arrival
+	list []*message // in arrival order
 	turn int64      // Groups with a lower turn are served first.
 }
 
-// moveGroupToBack puts a group behind all others. In tests on SQS, a group whose first message has returned, or was
-// deleted, comes after the groups that were waiting, even if their messages are younger.
+// moveGroupToBack makes g the last group to be served. Tests against real SQS show that when a group's first message
+// becomes visible again or is deleted, the group is served after those already waiting, even if their messages are
+// newer.
 func (q *queue) moveGroupToBack(g *messageGroup) {
 	q.turns++
 	g.turn = q.turns
@@ -43,12 +44,13 @@ func (q *queue) removeFromGroup(m *message) {
 	}
 }
 
-// deliverableGroups lists the groups that can deliver a message, in the order of their turns.
-// A hidden message blocks the later messages of its group.
+// deliverableGroups lists the groups that can deliver a message, in the order in which they should be served. A message
+// that is delayed or in flight blocks the later messages in its group.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/using-messagegroupid-property.html
 //
-// The page suggests that a returned first message waits for later messages that are still in flight. Recorded SQS
-// responses show it is delivered at once, which is also the harder case for a consumer.
+// That page suggests that when a group's first message becomes visible again, it waits for any later messages that are
+// still in flight. Recorded SQS responses show that it is redelivered immediately, which is also the harder case for a
+// consumer.
 func (q *queue) deliverableGroups(now time.Time) []*messageGroup {
 	var out []*messageGroup
 	for _, g := range q.groups {
@@ -60,19 +62,19 @@ func (q *queue) deliverableGroups(now time.Time) []*messageGroup {
 	return out
 }
 
-// dedupInterval is how long a send is remembered, even after its message is deleted.
+// dedupInterval is how long a FIFO queue remembers a deduplication ID, even if the message has been deleted.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/using-messagededuplicationid-property.html
 const dedupInterval = 5 * time.Minute
 
-// fifoDedupCache remembers the sends of the last five minutes.
+// fifoDedupCache holds the messages sent in the last five minutes, so that a FIFO queue can detect duplicates.
 type fifoDedupCache struct {
 	byKey map[string]dedupCacheEntry
-	order []dedupCacheEntry // by time
+	order []dedupCacheEntry // oldest first
 }
 
 type dedupCacheEntry struct {
 	key string
-	m   *message // id and sequence are read; it may be gone from the queue
+	m   *message // kept for its ID and sequence number; may no longer be in the queue
 	at  time.Time
 }
 
@@ -99,7 +101,8 @@ func (c *fifoDedupCache) evictExpired(now time.Time) {
 	c.order = slices.Delete(c.order, 0, n)
 }
 
-// dedupKey is what a send is recognised by: in the whole queue, or in its group if the queue says so.
+// dedupKey returns the key used to detect duplicates of m. The key applies to the whole queue unless DeduplicationScope
+// limits it to the message group.
 func (q *queue) dedupKey(m *message) string {
 	if q.attributes["DeduplicationScope"] == "messageGroup" {
 		return m.group + " " + m.dedupID // neither can contain a space
@@ -107,7 +110,7 @@ func (q *queue) dedupKey(m *message) string {
 	return m.dedupID
 }
 
-// cachedReceiveAttempt is a FIFO queue's response to a ReceiveRequestAttemptId.
+// cachedReceiveAttempt records the messages that a FIFO queue returned for a ReceiveRequestAttemptId.
 type cachedReceiveAttempt struct {
 	at       time.Time
 	messages []receiveAttemptMessage
@@ -116,10 +119,10 @@ type cachedReceiveAttempt struct {
 type receiveAttemptMessage struct {
 	m         *message
 	handle    string
-	visibleAt time.Time // as first returned, to detect later changes
+	visibleAt time.Time // the value set by the receive, used to detect later visibility changes
 }
 
-// checkAttemptID validates the receive attempt id.
+// checkAttemptID validates the ReceiveRequestAttemptId parameter.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html#API_ReceiveMessage_RequestSyntax
 func (in receiveInput) checkAttemptID() *wire.Error {
 	if len(in.ReceiveRequestAttemptID) > maxIDLength {
@@ -129,9 +132,9 @@ func (in receiveInput) checkAttemptID() *wire.Error {
 	return nil
 }
 
-// replayReceiveAttempt gives a retried call the same messages and handles as the first,
-// and restarts their visibility timeout.
-// This works for five minutes, while all of them are in flight and unchanged. Otherwise the call counts as new.
+// replayReceiveAttempt returns the same messages and receipt handles for a retried receive as for the original, and
+// restarts their visibility timeouts. A receive can be replayed for five minutes, provided that all of its messages are
+// still in flight and unchanged. Otherwise the result is nil and the call is treated as a new receive.
 func (q *queue) replayReceiveAttempt(p *longPoll, now time.Time) []*message {
 	a, known := q.attempts[p.in.ReceiveRequestAttemptID]
 	if !known || now.Sub(a.at) >= dedupInterval {
@@ -153,7 +156,7 @@ func (q *queue) replayReceiveAttempt(p *longPoll, now time.Time) []*message {
 	return got
 }
 
-// cacheReceiveAttempt stores an attempt, and forgets those older than five minutes.
+// cacheReceiveAttempt saves the result of a receive for replay and evicts attempts older than five minutes.
 func (q *queue) cacheReceiveAttempt(p *longPoll, got []*message, now time.Time) {
 	id := p.in.ReceiveRequestAttemptID
 	if !q.fifo || id == "" || len(got) == 0 {

@@ -8,12 +8,13 @@ import (
 
 type receiptHandleInput struct {
 	QueueUrl          string
-	ID                string `json:"Id"` // of a batch entry
+	ID                string `json:"Id"` // set only in batch entries
 	ReceiptHandle     string
 	VisibilityTimeout *int
 }
 
-// messageByHandle returns a receipt handle's message, or nil if that no longer exists. The caller holds mu.
+// messageByHandle returns the message that a receipt handle refers to, or nil if the message no longer exists. The
+// caller holds mu.
 func (q *queue) messageByHandle(handle string, now time.Time) (m *message, apiErr *wire.Error) {
 	if handle == "" {
 		return nil, missingParameterError("ReceiptHandle")
@@ -29,9 +30,10 @@ func (q *queue) messageByHandle(handle string, now time.Time) (m *message, apiEr
 	return nil, nil
 }
 
-// deleteByHandle deletes a message by its latest handle, expired or not. With an older handle, AWS says that the
-// request succeeds, but might not delete the message. Here it never does, because that is the harder case for a client.
-// A FIFO queue rejects expired handles, which include all older ones.
+// deleteByHandle deletes a message by its receipt handle. On a standard queue, the latest handle works even if it has
+// expired. AWS documents that a request with an older handle succeeds but might not delete the message; the emulator
+// always keeps the message, because that is the harder case for a client. A FIFO queue rejects both expired and older
+// handles.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_DeleteMessage.html
 func (q *queue) deleteByHandle(e receiptHandleInput, now time.Time) *wire.Error {
 	m, err := q.messageByHandle(e.ReceiptHandle, now)
@@ -48,7 +50,8 @@ func (q *queue) deleteByHandle(e receiptHandleInput, now time.Time) *wire.Error 
 	return nil
 }
 
-// expiredHandleError returns the error for an expired handle. SQS gives it another code in the response to a batch.
+// expiredHandleError returns the error for an expired receipt handle. SQS uses a different error code in batch
+// responses.
 func expiredHandleError(e receiptHandleInput) *wire.Error {
 	const reason = "The receipt handle has expired."
 	if e.ID != "" {
@@ -61,8 +64,9 @@ func expiredHandleError(e receiptHandleInput) *wire.Error {
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ChangeMessageVisibility.html
 const maxVisibility = maxVisibilitySeconds * time.Second
 
-// changeVisibility changes a message's visibility. In tests on SQS, a standard queue obeys an expired handle, even
-// after a redelivery. We know no such test of a FIFO queue. It rejects expired handles here, as it does for a delete.
+// changeVisibility sets a message's visibility timeout. Tests against real SQS show that a standard queue honors an
+// expired receipt handle, even after a redelivery. We know of no such test for FIFO queues, so the emulator's FIFO
+// queues reject expired handles, as they do for deletes.
 func (q *queue) changeVisibility(e receiptHandleInput, now time.Time) *wire.Error {
 	timeout, handle := e.VisibilityTimeout, e.ReceiptHandle
 	if timeout == nil {

@@ -15,14 +15,14 @@ import (
 // A queue is a standard or a FIFO queue. The server's mu guards it.
 //
 // Invariants, after makeDueMessagesVisible:
-//   - byID holds every message. An expired one stays until a call meets it.
-//   - hidden holds the messages that are delayed or in flight, and inFlight counts the second kind.
+//   - byID holds every message. Expired messages are removed lazily, when a call encounters them.
+//   - hidden holds the messages that are delayed or in flight, and inFlight counts the latter.
 //   - A standard queue keeps all other messages in ready.
 //   - A FIFO queue leaves ready empty. It keeps all of its messages, hidden or not, in their groups. No group is empty.
 type queue struct {
 	name              string
 	fifo              bool
-	attributes        map[string]string // as set or by default, in canonical form
+	attributes        map[string]string // configured and default values, in canonical form
 	redrive           redrivePolicy
 	created, modified time.Time
 
@@ -31,12 +31,12 @@ type queue struct {
 	hidden      messageHeap
 	inFlight    int // the number of messages in flight
 	groups      map[string]*messageGroup
-	turns       int64          // the last turn that a group was given
-	recentSends fifoDedupCache // of a FIFO queue
+	turns       int64          // the highest messageGroup.turn assigned so far
+	recentSends fifoDedupCache // used only by FIFO queues
 
-	attempts map[string]cachedReceiveAttempt // receives of a FIFO queue, by their ReceiveRequestAttemptId
+	attempts map[string]cachedReceiveAttempt // recent FIFO receives, keyed by ReceiveRequestAttemptId
 
-	changed chan struct{} // nil while no poll waits
+	changed chan struct{} // closed to wake long polls; nil until a poll requests it
 }
 
 func newQueue(name string, fifo bool, now time.Time) *queue {
@@ -56,7 +56,7 @@ func (q *queue) durationAttribute(attribute string) time.Duration {
 	return time.Duration(q.intAttribute(attribute)) * time.Second
 }
 
-// pollWakeupChan returns a channel that the next wakePolls closes.
+// pollWakeupChan returns a channel that is closed by the next call to wakePolls.
 func (q *queue) pollWakeupChan() <-chan struct{} {
 	if q.changed == nil {
 		q.changed = make(chan struct{})
@@ -64,7 +64,8 @@ func (q *queue) pollWakeupChan() <-chan struct{} {
 	return q.changed
 }
 
-// wakePolls lets long polls look again: a message may have become visible, or will do so earlier than they know.
+// wakePolls makes waiting long polls recheck the queue, because a message may have become visible or may become visible
+// sooner than they expected.
 func (q *queue) wakePolls() {
 	if q.changed != nil {
 		close(q.changed)
@@ -73,7 +74,7 @@ func (q *queue) wakePolls() {
 }
 
 func (q *queue) insert(m *message, now time.Time) {
-	q.makeDueMessagesVisible(now) // Groups that have returned by now are enqueued before this message's group.
+	q.makeDueMessagesVisible(now) // Groups that are already visible again must be queued ahead of m's group.
 	q.byID[m.id] = m
 	if q.fifo {
 		q.addToGroup(m)
@@ -89,10 +90,11 @@ func (q *queue) remove(m *message) {
 	if q.fifo {
 		q.removeFromGroup(m)
 	}
-	q.wakePolls() // this may unblock its group, or free a slot for messages in flight
+	q.wakePolls() // removing m may unblock its group or bring the queue below the in-flight limit
 }
 
-// placeInHeap files a message as hidden or as visible. Call it after each change of m.visibleAt.
+// placeInHeap moves m to the hidden heap or makes it available for delivery, depending on m.visibleAt. Call it whenever
+// that field changes.
 func (q *queue) placeInHeap(m *message, now time.Time) {
 	q.removeFromHeap(m)
 	if m.visibleAt.After(now) {
@@ -126,14 +128,14 @@ func (q *queue) clearInFlight(m *message) {
 	q.inFlight--
 }
 
-// makeDueMessagesVisible makes the messages visible whose delay or visibility timeout has passed.
+// makeDueMessagesVisible unhides the messages whose delay or visibility timeout has expired.
 func (q *queue) makeDueMessagesVisible(now time.Time) {
 	for q.hidden.Len() > 0 && !q.hidden.list[0].visibleAt.After(now) {
 		q.placeInHeap(q.hidden.list[0], now)
 	}
 }
 
-// nextVisibleAt returns when the first hidden message becomes visible, or zero if none is hidden.
+// nextVisibleAt returns the time at which the next hidden message becomes visible, or the zero time if none is hidden.
 func (q *queue) nextVisibleAt() time.Time {
 	if q.hidden.Len() == 0 {
 		return time.Time{}
@@ -158,13 +160,13 @@ func (q *queue) liveMessages(now time.Time) []*message {
 	})
 }
 
-// messageCounts are exact, which AWS's are not.
+// messageCounts returns the number of messages in each state. Unlike the counts from real SQS, these are exact.
 func (q *queue) messageCounts(now time.Time) (visible, inFlight, delayed int) {
 	n := len(q.liveMessages(now))
 	return n - q.hidden.Len(), q.inFlight, q.hidden.Len() - q.inFlight
 }
 
-// A messageHeap implements [heap.Interface]. A message is in at most one heap, and knows its index there.
+// A messageHeap implements [heap.Interface]. A message is in at most one heap at a time and tracks its own index.
 type messageHeap struct {
 	list []*message
 	less func(a, b *message) bool
@@ -210,22 +212,22 @@ func (h *messageHeap) Pop() any {
 type message struct {
 	id, body               string
 	attributes             map[string]messageAttribute
-	senderSystemAttributes map[string]messageAttribute // what a sender may set: AWSTraceHeader
+	senderSystemAttributes map[string]messageAttribute // set by the sender; only AWSTraceHeader is allowed
 	group                  string                      // MessageGroupId
 	dedupID                string                      // MessageDeduplicationId, in FIFO queues
 	sourceQueueARN         string                      // ARN of the queue that dead-lettered it
 
 	seq             int64 // order of arrival
 	sentAt          time.Time
-	visibleAt       time.Time // not handed out before
+	visibleAt       time.Time // the earliest time at which the message can be delivered
 	firstReceivedAt time.Time
-	lastReceivedAt  time.Time // last
+	lastReceivedAt  time.Time
 	receiveCount    int
-	handle          string // of the last receive; "" before the first
+	handle          string // the latest receipt handle; empty until the first receive
 	inFlight        bool
 
-	heap  *messageHeap // the one that holds it, if any
-	index int          // in that heap
+	heap  *messageHeap // the heap that contains the message, if any
+	index int          // the message's position in heap
 }
 
 type messageAttribute struct {
@@ -243,10 +245,10 @@ func (a messageAttribute) text() string {
 
 func formatUnixMillis(t time.Time) string { return strconv.FormatInt(t.UnixMilli(), 10) }
 
-// sequenceNumber is a FIFO message's SequenceNumber: 20 digits, so that it compares as text too.
+// sequenceNumber returns a FIFO message's SequenceNumber, padded to 20 digits so that it also sorts correctly as text.
 func (m *message) sequenceNumber() string { return fmt.Sprintf("%020d", m.seq) }
 
-// newID is unique in this server and has the form of a UUID.
+// newID returns a message ID that is formatted like a UUID and unique within this server.
 func (s *Server) newID(now time.Time) string {
 	s.serial++
 	return fmt.Sprintf("%08x-0000-4000-8000-%012x", now.Unix()&0xffffffff, s.serial)
@@ -257,7 +259,7 @@ func (s *Server) newReceiptHandle(q *queue, m *message) string {
 	return base64.StdEncoding.EncodeToString(fmt.Appendf(nil, "%s %s %d", q.name, m.id, s.serial))
 }
 
-// parseReceiptHandle returns the message id in a receipt handle.
+// parseReceiptHandle extracts the message ID from a receipt handle.
 func parseReceiptHandle(q *queue, handle string) (id string, ok bool) {
 	raw, err := base64.StdEncoding.DecodeString(handle)
 	if err != nil {

@@ -43,22 +43,23 @@ func (in receiveInput) check() *wire.Error {
 	return in.checkAttributeNames()
 }
 
-// longPoll is one ReceiveMessage. Unset fields take the queue's settings when the poll starts.
+// longPoll holds the state of one ReceiveMessage call. Parameters that the request omits default to the queue's
+// settings at the start of the poll.
 type longPoll struct {
 	in         receiveInput
 	limit      int
 	visibility time.Duration
-	deadline   time.Time // when to return empty
+	deadline   time.Time // when to stop waiting and return an empty response
 	long       bool
 }
 
-// receiveMessage waits for messages until the poll's time is over, or the client is gone.
+// receiveMessage waits until messages are available, the wait time expires, or the client disconnects.
 func (h apiHandler) receiveMessage(ctx context.Context, in receiveInput) (any, *wire.Error) {
 	if err := in.check(); err != nil {
 		return nil, err
 	}
 	p := &longPoll{in: in}
-	for ctx.Err() == nil { // a message taken for a client that is gone would stay hidden
+	for ctx.Err() == nil { // receiving for a disconnected client would hide a message that nobody processes
 		got, changed, next, err := h.tryReceive(p)
 		if err != nil {
 			return nil, err
@@ -81,7 +82,8 @@ func (h apiHandler) receiveMessage(ctx context.Context, in receiveInput) (any, *
 	return receiveOutput{}, nil
 }
 
-// tryReceive takes the visible messages. If there are none, try again when changed is closed, or at next.
+// tryReceive receives visible messages without waiting. If there are none, the caller should try again when the changed
+// channel is closed or when the time reaches next.
 func (s *Server) tryReceive(
 	p *longPoll,
 ) (got []receivedMessage, changed <-chan struct{}, next time.Time, apiErr *wire.Error) {
@@ -129,12 +131,13 @@ func (p *longPoll) start(q *queue, now time.Time) {
 	}
 }
 
-// maxInFlight limits messages in flight. Beyond it, a short poll of a standard queue fails and other polls return
-// nothing.
+// maxInFlight is the maximum number of in-flight messages per queue. At the limit, a short poll of a standard queue
+// fails, and other polls return no messages.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-queues.html
 const maxInFlight = 120_000
 
-// takeMessages hands out up to limit messages. The caller holds mu, and has called makeDueMessagesVisible.
+// takeMessages marks up to limit messages as received and returns them. The caller must hold mu and must have called
+// makeDueMessagesVisible.
 func (s *Server) takeMessages(q *queue, limit int, visibility time.Duration, now time.Time) []*message {
 	var got []*message
 	if q.fifo {
@@ -147,13 +150,15 @@ func (s *Server) takeMessages(q *queue, limit int, visibility time.Duration, now
 			}
 		}
 	}
-	for _, m := range got { // only now: with a visibility of 0 a message would be taken again and again
+	// Put the messages back in a heap only after taking all of them. Otherwise a visibility timeout of 0 would let the
+	// same message be taken repeatedly.
+	for _, m := range got {
 		q.placeInHeap(m, now)
 	}
 	return got
 }
 
-// takeFIFOMessages takes as many messages of one group as it can before the next group's.
+// takeFIFOMessages takes as many messages as possible from one group before moving on to the next.
 func (s *Server) takeFIFOMessages(q *queue, limit int, visibility time.Duration, now time.Time) []*message {
 	var got []*message
 	for _, g := range q.deliverableGroups(now) {
@@ -162,7 +167,7 @@ func (s *Server) takeFIFOMessages(q *queue, limit int, visibility time.Duration,
 				return got
 			}
 			if m.visibleAt.After(now) {
-				break // delayed; what was sent later must not overtake it
+				break // m is still hidden, and later messages in its group must not overtake it
 			}
 			if s.deliverOrDeadLetter(q, m, visibility, now) {
 				got = append(got, m)
@@ -172,7 +177,8 @@ func (s *Server) takeFIFOMessages(q *queue, limit int, visibility time.Duration,
 	return got
 }
 
-// deliverOrDeadLetter marks a message as received, unless it is too old or has to go to the dead-letter queue instead.
+// deliverOrDeadLetter marks m as received and returns true. It returns false if m was instead dropped because its
+// retention period expired, or moved to the dead-letter queue.
 func (s *Server) deliverOrDeadLetter(q *queue, m *message, visibility time.Duration, now time.Time) bool {
 	if q.isExpired(m, now) {
 		q.remove(m)
@@ -196,7 +202,7 @@ type receiveOutput struct {
 	Messages []receivedMessage `json:",omitempty"`
 }
 
-// receivedMessage is a message as it is handed out.
+// receivedMessage is a message in a ReceiveMessage response.
 type receivedMessage struct {
 	MessageID              string `json:"MessageId"`
 	ReceiptHandle          string
@@ -204,10 +210,10 @@ type receivedMessage struct {
 	MD5OfBody              string
 	Attributes             map[string]string           `json:",omitempty"`
 	MessageAttributes      map[string]messageAttribute `json:",omitempty"`
-	MD5OfMessageAttributes string                      `json:",omitempty"` // of those that are returned
+	MD5OfMessageAttributes string                      `json:",omitempty"` // covers only the returned attributes
 }
 
-// toReceived converts the message for a receive's response: attributes only if they were asked for.
+// toReceived converts m for a ReceiveMessage response, including only the requested attributes.
 func (m *message) toReceived(q *queue, in receiveInput, account string) receivedMessage {
 	out := receivedMessage{
 		MessageID:         m.id,
@@ -252,8 +258,8 @@ func (m *message) systemAttributes(q *queue, account string) map[string]string {
 	return all
 }
 
-// checkAttributeNames rejects unknown attribute names.
-// The older parameter AttributeNames may also name queue attributes.
+// checkAttributeNames rejects unknown names in MessageSystemAttributeNames. It does not check the older AttributeNames
+// parameter, which may also contain the names of queue attributes.
 func (in receiveInput) checkAttributeNames() *wire.Error {
 	known := []string{
 		"All", "SenderId", "SentTimestamp", "ApproximateReceiveCount",
@@ -268,8 +274,8 @@ func (in receiveInput) checkAttributeNames() *wire.Error {
 	return nil
 }
 
-// isAttributeRequested reports whether names select an attribute: by its name, by a prefix followed by .*,
-// or by asking for all.
+// isAttributeRequested reports whether any entry in names matches the attribute name. An entry can be an exact name, a
+// prefix followed by ".*", or "All".
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html#SQS-ReceiveMessage-request-MessageAttributeNames
 func isAttributeRequested(names []string, name string) bool {
 	return slices.ContainsFunc(names, func(n string) bool {

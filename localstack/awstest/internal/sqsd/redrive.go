@@ -8,13 +8,13 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/wire"
 )
 
-// redrivePolicy is a queue's redrive policy. A Count of 0 means none.
+// redrivePolicy is a parsed RedrivePolicy attribute. Count is 0 if the queue has no policy.
 type redrivePolicy struct {
 	Target string `json:"deadLetterTargetArn"`
 	Count  int    `json:"maxReceiveCount"`
 }
 
-// parseRedrivePolicy takes the count as a number or as a string.
+// parseRedrivePolicy parses a RedrivePolicy attribute, accepting maxReceiveCount as either a number or a string.
 func parseRedrivePolicy(policy string) (redrivePolicy, error) {
 	if policy == "" {
 		return redrivePolicy{}, nil
@@ -30,7 +30,7 @@ func parseRedrivePolicy(policy string) (redrivePolicy, error) {
 	return redrivePolicy{raw.Target, int(n)}, err
 }
 
-// queueByARN returns a queue, or nil. The caller holds mu.
+// queueByARN returns the queue with the given ARN, or nil if there is none. The caller holds mu.
 func (s *Server) queueByARN(arn string) *queue {
 	rest, name := cutLast(arn, ':')
 	if q := s.queues[name]; q != nil && s.queueARN(name) == rest+":"+name {
@@ -60,12 +60,11 @@ func (s *Server) checkRedrivePolicy(q *queue, policy string) (string, *wire.Erro
 	return string(canonical), nil
 }
 
-// deadLetterIfExhausted moves a message to the dead-letter queue if it has used up its receives,
-// and reports whether it did.
+// deadLetterIfExhausted moves m to the dead-letter queue if it has reached maxReceiveCount, and reports whether it did.
 //
-// The message keeps its id, attributes and receive count. On a standard queue it also keeps its send time, so it
-// expires as if it had never moved. On a FIFO queue its id replaces its deduplication id, so two messages that once
-// shared one are both kept.
+// The message keeps its ID, attributes and receive count. On a standard queue it also keeps its sent timestamp, so the
+// move does not restart its retention period. On a FIFO queue the message ID becomes the deduplication ID, so two
+// messages that originally had the same deduplication ID are both kept.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/setting-up-dead-letter-queue-retention.html
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-configure-dead-letter-queue-redrive.html
 func (s *Server) deadLetterIfExhausted(q *queue, m *message, now time.Time) bool {
@@ -101,7 +100,7 @@ type moveTaskOutput struct {
 	TaskHandle string
 }
 
-// startMessageMoveTask redrives dead letters. It finishes at once, whatever rate was requested.
+// startMessageMoveTask redrives dead letters. It finishes immediately, regardless of the requested rate.
 func (h apiHandler) startMessageMoveTask(in moveTaskInput) (any, *wire.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -121,7 +120,7 @@ func (h apiHandler) startMessageMoveTask(in moveTaskInput) (any, *wire.Error) {
 			to = h.queueByARN(m.sourceQueueARN)
 		}
 		if to == nil || m.visibleAt.After(now) {
-			continue // nowhere to go, or somebody has it
+			continue // the message has no destination, or is in flight or delayed
 		}
 		source.remove(m)
 		h.enqueueRedriven(to, m, now)
@@ -129,7 +128,8 @@ func (h apiHandler) startMessageMoveTask(in moveTaskInput) (any, *wire.Error) {
 	return moveTaskOutput{handle}, nil
 }
 
-// moveTaskSourceAndTarget returns the queues of a move. A nil target sends each message back to its origin.
+// moveTaskSourceAndTarget returns the source and target queues of a move task. A nil target means that each message
+// goes back to the queue it came from.
 func (s *Server) moveTaskSourceAndTarget(in moveTaskInput) (source, target *queue, apiErr *wire.Error) {
 	if in.SourceArn == "" {
 		return nil, nil, missingParameterError("SourceArn")
@@ -159,8 +159,8 @@ func (s *Server) moveTaskSourceAndTarget(in moveTaskInput) (source, target *queu
 	return source, target, nil
 }
 
-// enqueueRedriven puts a redriven message into a queue as a new one: with a new id, a new time of sending,
-// and a count of 0.
+// enqueueRedriven enqueues a redriven message as a new message, with a new ID, a new sent timestamp and a receive count
+// of 0.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-configure-dead-letter-queue-redrive.html
 func (s *Server) enqueueRedriven(to *queue, m *message, now time.Time) {
 	fresh := &message{

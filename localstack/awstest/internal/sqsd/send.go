@@ -1,7 +1,7 @@
 package sqsd
 
 import (
-	"crypto/md5" //nolint:gosec // SQS's own check sum of a message, not a safeguard
+	"crypto/md5" //nolint:gosec // SQS uses MD5 for message checksums, not for security
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
@@ -18,7 +18,7 @@ import (
 
 type sendInput struct {
 	QueueUrl                string
-	ID                      string `json:"Id"` // of a batch entry
+	ID                      string `json:"Id"` // set only in batch entries
 	MessageBody             string
 	DelaySeconds            *int
 	MessageAttributes       map[string]messageAttribute
@@ -28,7 +28,7 @@ type sendInput struct {
 }
 
 type sendOutput struct {
-	ID                           string `json:"Id,omitempty"` // of a batch entry
+	ID                           string `json:"Id,omitempty"` // set only in batch entries
 	MessageID                    string `json:"MessageId"`
 	MD5OfMessageBody             string
 	MD5OfMessageAttributes       string `json:",omitempty"`
@@ -86,13 +86,13 @@ func (s *Server) enqueue(q *queue, in sendInput) (sendOutput, *wire.Error) {
 	return out, nil
 }
 
-// findDuplicate returns the message of the last five minutes that m duplicates on a FIFO queue. If there is none, it
-// remembers m and returns nil.
+// findDuplicate returns the original message if m duplicates one that was sent to a FIFO queue in the last five
+// minutes. Otherwise it returns nil and, on a FIFO queue, adds m to the deduplication cache.
 func (s *Server) findDuplicate(q *queue, m *message, now time.Time) *message {
 	if !q.fifo {
 		return nil
 	}
-	if m.dedupID == "" { // content-based, or checkGroupAndDedupIDs would have rejected it
+	if m.dedupID == "" { // checkGroupAndDedupIDs allows this only with content-based deduplication
 		sum := sha256.Sum256([]byte(m.body))
 		m.dedupID = hex.EncodeToString(sum[:])
 	}
@@ -104,7 +104,8 @@ func (s *Server) findDuplicate(q *queue, m *message, now time.Time) *message {
 	return nil
 }
 
-// checkGroupAndDedupIDs validates group and deduplication ids. A standard queue accepts only a group, for fairness.
+// checkGroupAndDedupIDs validates the group and deduplication IDs. A standard queue accepts a group ID, which SQS uses
+// for fair queues, but not a deduplication ID.
 func (q *queue) checkGroupAndDedupIDs(in sendInput) *wire.Error {
 	if !isValidGroupOrDedupID(in.MessageGroupID) {
 		return invalidValueError(in.MessageGroupID, "MessageGroupId",
@@ -121,7 +122,7 @@ func (q *queue) checkGroupAndDedupIDs(in sendInput) *wire.Error {
 	return q.requireFIFOIDs(in)
 }
 
-// requireFIFOIDs rejects a message that lacks an id which a FIFO queue needs.
+// requireFIFOIDs rejects a message for a FIFO queue if a required group or deduplication ID is missing.
 func (q *queue) requireFIFOIDs(in sendInput) *wire.Error {
 	switch {
 	case q.fifo && in.MessageGroupID == "":
@@ -171,7 +172,7 @@ func (h apiHandler) sendMessageBatch(in batchInput[sendInput]) (any, *wire.Error
 			"Batch requests cannot be longer than %d bytes. You have sent %d bytes.", maxMessageBytes, total)
 	}
 	for _, e := range in.Entries {
-		// Unlike other faults of an entry, this fails the whole batch on SQS.
+		// On SQS, a missing FIFO ID fails the whole batch, whereas other errors fail only their own entry.
 		if err := q.requireFIFOIDs(e); err != nil {
 			return nil, apiError("InvalidParameterValue", "%s", err.Message)
 		}
@@ -187,11 +188,11 @@ func (h apiHandler) sendMessageBatch(in batchInput[sendInput]) (any, *wire.Error
 	return res, nil
 }
 
-// maxMessageBytes limits a message, and all messages of a batch together, in bytes.
+// maxMessageBytes is the maximum size of a single message, and also the maximum total size of a batch.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-messages.html
 const maxMessageBytes = 1 << 20
 
-// size counts what AWS counts: the body, and of each attribute the name, the type and the value.
+// size returns the message size as AWS calculates it: the body plus the name, type and value of each attribute.
 func (in sendInput) size() int {
 	n := len(in.MessageBody)
 	for name, a := range in.MessageAttributes {
@@ -203,7 +204,7 @@ func (in sendInput) size() int {
 	return n
 }
 
-// check applies the rules that hold for a message on any queue.
+// check validates the message against the rules that apply to both standard and FIFO queues.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html
 func (in sendInput) check(limit int) *wire.Error {
 	if in.MessageBody == "" {
@@ -266,7 +267,7 @@ func checkAttribute(name string, a messageAttribute) *wire.Error {
 	return nil
 }
 
-// isNumber reports whether s is a decimal with up to 38 digits, between 1e-128 and 1e126.
+// isNumber reports whether s is a decimal number with at most 38 digits and an optional exponent from -128 to 126.
 func isNumber(s string) bool {
 	var digits, exponent int
 	exact := s
@@ -295,7 +296,7 @@ func isNumber(s string) bool {
 		digits <= 38 && exponent >= -128 && exponent <= 126
 }
 
-// isValidName reports whether s has 1 to limit ASCII letters, digits, underscores and hyphens.
+// isValidName reports whether s consists of 1 to limit ASCII letters, digits, underscores and hyphens.
 func isValidName(s string, limit int) bool {
 	for _, r := range s {
 		if (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("_-", r) {
@@ -305,7 +306,8 @@ func isValidName(s string, limit int) bool {
 	return s != "" && len(s) <= limit
 }
 
-// isValidText allows only #x9 | #xA | #xD | #x20 to #xD7FF | #xE000 to #xFFFD | #x10000 to #x10FFFF.
+// isValidText reports whether s contains only characters that SQS allows: #x9, #xA, #xD, #x20 to #xD7FF, #xE000 to
+// #xFFFD, and #x10000 to #x10FFFF.
 func isValidText(s string) bool {
 	if !utf8.ValidString(s) {
 		return false
@@ -319,17 +321,17 @@ func isValidText(s string) bool {
 }
 
 func md5Hex(s string) string {
-	sum := md5.Sum([]byte(s)) //nolint:gosec // as above
+	sum := md5.Sum([]byte(s)) //nolint:gosec // a checksum, not used for security
 	return hex.EncodeToString(sum[:])
 }
 
-// attributesMD5 is the digest that clients check; "" without attributes.
+// attributesMD5 returns the digest that clients use to verify message attributes, or "" if there are no attributes.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html#sqs-attributes-md5-message-digest-calculation
 func attributesMD5(attributes map[string]messageAttribute) string {
 	if len(attributes) == 0 {
 		return ""
 	}
-	h := md5.New() //nolint:gosec // as above
+	h := md5.New() //nolint:gosec // a checksum, not used for security
 	put := func(b []byte) {
 		var n [4]byte
 		binary.BigEndian.PutUint32(n[:], uint32(len(b))) //nolint:gosec // bounded by the message's size

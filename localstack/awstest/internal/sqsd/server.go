@@ -12,14 +12,14 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/wire"
 )
 
-// Limits of SQS. Its error messages repeat the numbers.
+// SQS limits. Some of these numbers are also hard-coded in error messages.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-quotas.html
 const (
-	maxBatch               = 10  // entries of a batch, and messages of a receive
-	maxAttributes          = 10  // of a message
-	maxNameLength          = 80  // characters of a queue's name, or of a batch entry's id
-	maxAttributeNameLength = 256 // characters of an attribute's name or type
-	maxIDLength            = 128 // characters of a group's, a deduplication's or an attempt's id
+	maxBatch               = 10  // entries per batch and messages per receive
+	maxAttributes          = 10  // attributes per message
+	maxNameLength          = 80  // length of a queue name or batch entry ID
+	maxAttributeNameLength = 256 // length of an attribute name or type
+	maxIDLength            = 128 // length of a group ID, deduplication ID or receive attempt ID
 	maxQueuesListed        = 1000
 	maxReceiveCount        = 1000
 	maxDelaySeconds        = 900
@@ -27,20 +27,20 @@ const (
 	maxVisibilitySeconds   = 43200
 )
 
-// Server is the queues of one account in one region. It is safe for concurrent use.
+// Server emulates SQS for one account in one region. It is safe for concurrent use.
 type Server struct {
 	region, account string
-	maxInFlight     int // in one queue
+	maxInFlight     int // limit on in-flight messages per queue
 
-	mu     sync.Mutex // never held while a call waits
+	mu     sync.Mutex // not held while a long poll is waiting
 	queues map[string]*queue
 	serial int64
 }
 
-// New makes a server without queues.
+// New returns a server with no queues.
 func New(region, account string) *Server { return NewWithInFlightLimit(region, account, maxInFlight) }
 
-// NewWithInFlightLimit is like New with a custom limit on messages in flight.
+// NewWithInFlightLimit is like New, but sets a custom limit on in-flight messages.
 func NewWithInFlightLimit(region, account string, inFlight int) *Server {
 	return &Server{region: region, account: account, maxInFlight: inFlight, queues: map[string]*queue{}}
 }
@@ -48,7 +48,7 @@ func NewWithInFlightLimit(region, account string, inFlight int) *Server {
 // WithHost returns a view of the server that uses host in queue URLs.
 func (s *Server) WithHost(host string) wire.Service { return apiHandler{s, host} }
 
-// An apiHandler is the server under one host name.
+// An apiHandler serves API calls for a Server, using host in the queue URLs that it returns.
 type apiHandler struct {
 	*Server
 
@@ -106,14 +106,15 @@ func decodeAndRun[T any](body []byte, f func(T) (any, *wire.Error)) (any, *wire.
 	return f(in)
 }
 
-// queueByURL returns the queue at a URL. It ignores the host, because a server has several. The caller holds mu.
+// queueByURL returns the queue with the given URL. It ignores the host, because a server can be reached under several
+// host names. The caller holds mu.
 func (s *Server) queueByURL(url string) (*queue, *wire.Error) {
 	if url == "" {
 		return nil, missingParameterError("QueueUrl")
 	}
 	rest, name := cutLast(url, '/')
 	if _, account := cutLast(rest, '/'); rest != "" && account != s.account {
-		return nil, queueNotFoundError() // another account's queue of that name is another queue
+		return nil, queueNotFoundError() // the URL refers to a queue in a different account
 	}
 	if q := s.queues[name]; q != nil {
 		return q, nil
@@ -126,11 +127,11 @@ func cutLast(s string, sep byte) (before, after string) {
 	return s[:max(i, 0)], s[i+1:]
 }
 
-// codePrefix stands before the codes of errors that the SDK's model knows.
+// codePrefix is prepended to the error codes that are defined in the SDK's service model.
 const codePrefix = "com.amazonaws.sqs#"
 
-// queryProtocolErrorCode returns an error's code in the older query protocol.
-// It returns "" if the SDK's model lacks the error.
+// queryProtocolErrorCode translates an error code to its equivalent in the legacy query protocol. It returns "" if the
+// SDK's service model does not define the error.
 func queryProtocolErrorCode(code string) string {
 	switch code {
 	case "QueueDoesNotExist":
@@ -154,8 +155,8 @@ func queryProtocolErrorCode(code string) string {
 	return ""
 }
 
-// QueryErrorHeader returns the x-amzn-query-error header for an error code. ok is false if the code has none. SDKs
-// report the header's code instead of the body's.
+// QueryErrorHeader returns the value of the x-amzn-query-error header for an error code. ok is false if the code has no
+// such header. SDKs report the code in this header instead of the one in the response body.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-json-faqs.html
 func QueryErrorHeader(code string) (value string, ok bool) {
 	q := queryProtocolErrorCode(trimErrorCodePrefix(code))
@@ -190,7 +191,7 @@ type batchInput[T any] struct {
 	Entries  []T
 }
 
-// checkBatch holds the rules that all batches share.
+// checkBatch validates the number of entries and their IDs. The same rules apply to every batch operation.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SendMessageBatch.html#API_SendMessageBatch_Errors
 func checkBatch(ids []string) *wire.Error {
 	if len(ids) == 0 {
@@ -233,7 +234,7 @@ type batchSuccessEntry struct {
 
 func (o *batchOutput) addSuccess(entry any) { o.Successful = append(o.Successful, entry) }
 
-// addFailure reports an entry as the sender's fault. Only injected faults blame the service.
+// addFailure adds a failed entry with SenderFault set. Only injected faults are reported as server-side failures.
 func (o *batchOutput) addFailure(id string, err *wire.Error) {
 	o.Failed = append(o.Failed, batchErrorEntry{
 		ID: id, SenderFault: true, Code: trimErrorCodePrefix(err.Code), Message: err.Message,

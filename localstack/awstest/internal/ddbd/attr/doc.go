@@ -1,4 +1,4 @@
-// Package attr holds DynamoDB attribute values: their JSON form, exact decimal
-// numbers, sizes, comparison and the encoding of keys. Values and items are
-// immutable once built; whoever changes one clones it first, so readers need no lock.
+// Package attr implements DynamoDB attribute values, including JSON encoding, exact decimal numbers, size calculation,
+// comparison and key encoding. Values and items are immutable once built, so readers need no lock. To modify one, clone
+// it first.
 package attr

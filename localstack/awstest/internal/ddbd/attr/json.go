@@ -9,12 +9,12 @@ import (
 	"strings"
 )
 
-// UnmarshalJSON reads the wire form, such as {"S":"text"}. What the service would reject
-// comes back as an [*ValidationError] with the service's words; other errors mean bad JSON types.
+// UnmarshalJSON decodes the wire format, such as {"S":"text"}. For a value that DynamoDB would reject, it returns a
+// [*ValidationError] with DynamoDB's message. Any other error means that the JSON is malformed or has the wrong types.
 func (v *Value) UnmarshalJSON(b []byte) error { return v.decodeAtDepth(b, 0) }
 
-// decodeAtDepth decodes a value inside depth lists and maps. Depth is bounded while reading, since
-// every level is scanned anew and a hostile nesting would cost the square of its size.
+// decodeAtDepth decodes a value at the given nesting depth. The depth limit is enforced during decoding because each
+// level rescans its contents, so maliciously nested input would otherwise take quadratic time.
 func (v *Value) decodeAtDepth(b []byte, depth int) error {
 	if kind, text := decodeScalarFast(b); kind != KindNone {
 		*v = Value{Kind: kind}
@@ -82,8 +82,8 @@ func (v *Value) readMap(b []byte, depth int) error {
 	return nil
 }
 
-// decodeScalarFast recognizes most values without parsing them: {"S":"…"}, {"N":"…"} or {"B":"…"} with no other quote.
-// It returns the kind and the quoted text, or KindNone.
+// decodeScalarFast is a fast path that avoids parsing the most common values: {"S":"…"}, {"N":"…"} and {"B":"…"} with
+// no embedded quotes. It returns the kind and the quoted text, or KindNone for any other input.
 func decodeScalarFast(b []byte) (Kind, []byte) {
 	name, text, _ := bytes.Cut(b, []byte(":"))
 	switch string(name) {
@@ -174,7 +174,7 @@ func (v *Value) decodeSet(raw []byte) error {
 	return nil
 }
 
-// normalizeSet sorts the members and reports whether they are all different.
+// normalizeSet sorts and deduplicates the set's members. It returns false if there were duplicates.
 func (v *Value) normalizeSet() bool {
 	slices.Sort(v.Strs)
 	slices.SortFunc(v.Nums, Number.Cmp)
@@ -211,14 +211,14 @@ func (v *Value) duplicatesError(members []json.RawMessage) error {
 	return errorf("One or more parameter values were invalid: Input collection %s contains duplicates.", list)
 }
 
-// MarshalJSON writes the wire form.
+// MarshalJSON encodes v in DynamoDB's wire format.
 func (v Value) MarshalJSON() ([]byte, error) {
 	var b bytes.Buffer
 	v.writeJSON(&b)
 	return b.Bytes(), nil
 }
 
-// MarshalJSON writes the item with its attributes in order of name.
+// MarshalJSON encodes the item with its attributes sorted by name.
 func (i Item) MarshalJSON() ([]byte, error) {
 	var b bytes.Buffer
 	i.writeJSON(&b)
@@ -296,6 +296,6 @@ func writeString(b *bytes.Buffer, s string) {
 		b.WriteByte('"')
 		return
 	}
-	quoted, _ := json.Marshal(s) // a string always marshals
+	quoted, _ := json.Marshal(s) // marshaling a string cannot fail
 	b.Write(quoted)
 }

@@ -22,7 +22,7 @@ type Number struct {
 	exp    int    // the value is 0.digits times 10^exp
 }
 
-// ParseNumber reads a decimal such as "-1.50e3".
+// ParseNumber parses a decimal number such as "-1.50e3".
 func ParseNumber(s string) (Number, error) {
 	if s == "" {
 		return Number{}, errorf("The parameter cannot be converted to a numeric value")
@@ -58,8 +58,8 @@ func cutExponent(s string) (mantissa, exponent string, ok bool) {
 	return s[:i], s[i+1:], true
 }
 
-// parseExponent clamps huge exponents: they are out of range either way, and the
-// range check words the error.
+// parseExponent parses a signed exponent. It clamps huge values instead of rejecting them, so that the range check in
+// newNumber can report the appropriate overflow or underflow error.
 func parseExponent(s string) (int, bool) {
 	digits := strings.TrimLeft(s, "+-")
 	if digits == "" || !allDigits(digits) || len(s)-len(digits) > 1 {
@@ -84,7 +84,7 @@ func allDigits(s string) bool {
 	return true
 }
 
-// newNumber normalises 0.digits times 10^exp and checks the type's limits.
+// newNumber returns the normalized form of 0.digits times 10^exp, or an error if it exceeds DynamoDB's limits.
 func newNumber(neg bool, digits string, exp int) (Number, error) {
 	trimmed := strings.TrimLeft(digits, "0")
 	exp -= len(digits) - len(trimmed)
@@ -107,7 +107,7 @@ func overflowError() error {
 	return errorf("Number overflow. Attempting to store a number with magnitude larger than supported range")
 }
 
-// String writes the number in plain notation without an exponent, as the service does.
+// String formats the number without an exponent, as DynamoDB does.
 func (n Number) String() string {
 	if n.digits == "" {
 		return "0"
@@ -127,13 +127,13 @@ func (n Number) String() string {
 	return b.String()
 }
 
-// Cmp compares numerically.
+// Cmp returns -1, 0 or +1 depending on whether n is less than, equal to or greater than o.
 func (n Number) Cmp(o Number) int {
 	return strings.Compare(n.orderPreservingEncoding(), o.orderPreservingEncoding())
 }
 
-// Add returns n + o, or an error when the sum does not fit the type. The service calls it
-// an overflow too when the sum needs more digits than there are.
+// Add returns n + o, or an error if the sum cannot be represented. Like DynamoDB, it reports a sum with too many
+// significant digits as an overflow.
 func (n Number) Add(o Number) (Number, error) {
 	scale := min(n.exp-len(n.digits), o.exp-len(o.digits))
 	sum := new(big.Int).Add(n.toScaledBigInt(scale), o.toScaledBigInt(scale))
@@ -144,7 +144,7 @@ func (n Number) Add(o Number) (Number, error) {
 	return newNumber(sum.Sign() < 0, digits, len(digits)+scale)
 }
 
-// Sub returns n - o, or an error when the difference does not fit the type.
+// Sub returns n - o, or an error if the difference cannot be represented.
 func (n Number) Sub(o Number) (Number, error) {
 	o.neg = !o.neg && o.digits != ""
 	return n.Add(o)
@@ -161,13 +161,13 @@ func (n Number) toScaledBigInt(scale int) *big.Int {
 	return v
 }
 
-// Int64 returns the value when it is a whole number that fits.
+// Int64 converts n to an int64. It returns false if n is not an integer or is out of range.
 func (n Number) Int64() (int64, bool) {
 	v, err := strconv.ParseInt(n.String(), 10, 64)
 	return v, err == nil
 }
 
-// orderPreservingEncoding encodes the number so that byte order is numeric order.
+// orderPreservingEncoding encodes n as a string whose byte order matches numeric order.
 func (n Number) orderPreservingEncoding() string {
 	if n.digits == "" {
 		return "\x01"
@@ -181,12 +181,12 @@ func (n Number) orderPreservingEncoding() string {
 	for i := range len(n.digits) {
 		key = append(key, ^n.digits[i])
 	}
-	// The terminator puts -1.2 after -1.23: the shorter one is nearer to zero.
+	// The terminator makes -1.2 sort after -1.23, even though its digits are a prefix of the other number's.
 	return string(append(key, 0xff))
 }
 
-// billedBytes follows the sizing rules: a byte for every two digits, packed in pairs from the
-// decimal point, one for the exponent, one for a minus.
+// billedBytes returns the size of n under DynamoDB's rules: one byte per pair of digits (paired outward from the
+// decimal point), one byte for the exponent, and one more if n is negative.
 func (n Number) billedBytes() int {
 	if n.digits == "" {
 		return 1

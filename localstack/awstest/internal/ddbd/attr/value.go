@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// ValidationError is a ValidationException's message.
+// ValidationError is an error that is returned to the client as a ValidationException.
 type ValidationError struct{ Message string }
 
-// Error returns the message alone: clients see it word for word.
+// Error returns the message without a prefix, because it is sent to clients verbatim.
 func (e *ValidationError) Error() string { return e.Message }
 
 func errorf(format string, args ...any) error {
@@ -21,7 +21,7 @@ func errorf(format string, args ...any) error {
 // Kind is an attribute's type.
 type Kind uint8
 
-// The ten types. KindNone is that of the zero Value.
+// DynamoDB's ten attribute types, plus KindNone for the zero Value.
 const (
 	KindNone Kind = iota
 	KindS
@@ -45,7 +45,7 @@ func (k Kind) String() string {
 	return names[k]
 }
 
-// ParseKind is the inverse of [Kind.String]; KindNone for an unknown name.
+// ParseKind is the inverse of [Kind.String]. It returns KindNone for an unknown name.
 func ParseKind(name string) Kind {
 	for k := KindS; k <= KindM; k++ {
 		if k.String() == name {
@@ -55,8 +55,8 @@ func ParseKind(name string) Kind {
 	return KindNone
 }
 
-// Value is one attribute value. Only the fields of its kind are set. The zero Value is
-// no value at all (an absent attribute).
+// Value is a DynamoDB attribute value. Only the field that corresponds to Kind is set. The zero Value represents an
+// absent attribute.
 type Value struct {
 	Kind Kind
 	Str  string   // S, and the raw bytes of B
@@ -68,25 +68,25 @@ type Value struct {
 	Map  Item     // M
 }
 
-// Item is a record: attribute names to values.
+// Item is a DynamoDB item, which maps attribute names to values.
 type Item map[string]Value
 
-// Num makes a number value.
+// Num returns n as an attribute value.
 func Num(n Number) Value { return Value{Kind: KindN, Num: n} }
 
-// Int makes a number value from a count; every int fits.
+// Int returns i as an attribute value. It cannot fail, because a Number can represent every int.
 func Int(i int) Value {
 	n, _ := ParseNumber(strconv.Itoa(i))
 	return Num(n)
 }
 
-// Exists reports whether v is a value.
+// Exists reports whether the attribute is present, that is, whether v is not the zero Value.
 func (v Value) Exists() bool { return v.Kind != KindNone }
 
-// IsSetType reports whether v is of one of the three set types.
+// IsSetType reports whether v is a string, number or binary set.
 func (v Value) IsSetType() bool { return v.Kind == KindSS || v.Kind == KindNS || v.Kind == KindBS }
 
-// Equal compares type and content; sets compare without order.
+// Equal reports whether v and o have the same type and content. The order of set members does not matter.
 func (v Value) Equal(o Value) bool {
 	if v.Kind != o.Kind {
 		return false
@@ -103,7 +103,7 @@ func (v Value) Equal(o Value) bool {
 	}
 }
 
-// Equal compares two items attribute by attribute.
+// Equal reports whether i and o have the same attributes with equal values.
 func (i Item) Equal(o Item) bool {
 	if len(i) != len(o) {
 		return false
@@ -117,8 +117,8 @@ func (i Item) Equal(o Item) bool {
 	return true
 }
 
-// Compare orders two values of one scalar type (S, N, B). ok is false for anything else,
-// for which comparisons return false rather than an error.
+// Compare compares two values of the same scalar type (S, N or B). For any other pair, ok is false: in an expression,
+// such a comparison evaluates to false rather than failing.
 func (v Value) Compare(o Value) (c int, ok bool) {
 	if v.Kind != o.Kind {
 		return 0, false
@@ -133,7 +133,8 @@ func (v Value) Compare(o Value) (c int, ok bool) {
 	}
 }
 
-// Contains is the contains function: a substring, or an element of a set or list.
+// Contains implements DynamoDB's contains function. It reports whether o is a substring of v or, if v is a set or list,
+// one of its elements.
 func (v Value) Contains(o Value) bool {
 	switch {
 	case v.Kind == KindL:
@@ -164,7 +165,7 @@ func (v Value) Clone() Value {
 	return v
 }
 
-// Clone copies i deeply; nil stays nil.
+// Clone returns a deep copy of i, or nil if i is nil.
 func (i Item) Clone() Item {
 	if i == nil {
 		return nil
@@ -176,7 +177,7 @@ func (i Item) Clone() Item {
 	return c
 }
 
-// OrderPreservingEncoding encodes a key value (S, N, B) so that byte order is key order.
+// OrderPreservingEncoding encodes a key value (S, N or B) as a string whose byte order matches DynamoDB's key order.
 func (v Value) OrderPreservingEncoding() string {
 	if v.Kind == KindN {
 		return v.Num.orderPreservingEncoding()
@@ -184,7 +185,7 @@ func (v Value) OrderPreservingEncoding() string {
 	return v.Str
 }
 
-// Union returns the set v with the members of o added; both are sets of one type.
+// Union returns the union of v and o, which must be sets of the same type.
 func (v Value) Union(o Value) Value {
 	u := Value{
 		Kind: v.Kind,
@@ -195,8 +196,8 @@ func (v Value) Union(o Value) Value {
 	return u
 }
 
-// SetDifference returns the set v without the members of o; ok is false when nothing is left,
-// since an empty set cannot be stored.
+// SetDifference returns the members of the set v that are not in o. ok is false if the result is empty, because
+// DynamoDB cannot store an empty set.
 func (v Value) SetDifference(o Value) (rest Value, ok bool) {
 	rest = v.Clone()
 	rest.Strs = slices.DeleteFunc(rest.Strs, func(s string) bool { return slices.Contains(o.Strs, s) })
@@ -248,20 +249,20 @@ func mapSlice[X, Y any](list []X, f func(X) Y) []Y {
 	return out
 }
 
-// MaxItemSize is the largest item in bytes, names included.
+// MaxItemSize is the maximum size of an item in bytes, including attribute names.
 const MaxItemSize = 400 << 10
 
-// MaxDepth is how many levels of lists and maps an attribute may nest.
+// MaxDepth is the maximum nesting depth of lists and maps in an attribute.
 const MaxDepth = 32
 
-// Sizes follow
+// Size overhead of lists and maps in bytes, from
 // https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/CapacityUnitCalculations.html
 const (
 	containerOverhead = 3
 	elementOverhead   = 1
 )
 
-// BilledBytes is the number of bytes the value is billed for.
+// BilledBytes returns the size of the value as DynamoDB calculates it for billing.
 func (v Value) BilledBytes() int {
 	size := 0
 	switch v.Kind {
@@ -290,7 +291,7 @@ func (v Value) BilledBytes() int {
 	return size
 }
 
-// BilledBytes is the number of bytes the item is billed for: names and values.
+// BilledBytes returns the size of the item as DynamoDB calculates it for billing, including attribute names.
 func (i Item) BilledBytes() int {
 	size := 0
 	for name, v := range i {
@@ -299,8 +300,8 @@ func (i Item) BilledBytes() int {
 	return size
 }
 
-// Length is the size function of expressions: characters' bytes, elements or entries.
-// ok is false where the function does not apply.
+// Length implements DynamoDB's size function. It returns the number of bytes in a string or binary value, or the number
+// of elements in a set, list or map. ok is false for other types.
 func (v Value) Length() (n int, ok bool) {
 	switch v.Kind {
 	case KindS, KindB:

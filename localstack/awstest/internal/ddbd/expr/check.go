@@ -7,8 +7,8 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/attr"
 )
 
-// This file checks the functions and operands of a DynamoDB expression while the emulator parses it. The messages are
-// DynamoDB's own. Each error is recorded with a priority, which decides the one to report if there are several.
+// This file validates the functions and operands of an expression during parsing, using DynamoDB's own error messages.
+// Each error is recorded with a priority, which determines which one is reported if there are several.
 
 // Names of the condition functions.
 const (
@@ -32,7 +32,8 @@ func isConditionFunction(name string) bool {
 
 func isUpdateFunction(name string) bool { return name == fnIfNotExists || name == fnListAppend }
 
-// checkFunction notes what is wrong with a call; false means it cannot be built.
+// checkFunction validates a function call in a condition and records any errors. It returns false if the name or the
+// number of arguments is wrong, in which case no node can be built for the call.
 func (p *parser) checkFunction(name string, args []Operand) bool {
 	want := 2
 	switch {
@@ -106,7 +107,7 @@ func wrongTypeError(name, kind string) error {
 		name, kind)
 }
 
-// staticOperandType is an operand's type where it is known without an item.
+// staticOperandType returns the type of o if it is known at parse time, and KindNone otherwise.
 func staticOperandType(o Operand) attr.Kind {
 	switch o := o.(type) {
 	case Literal:
@@ -120,7 +121,7 @@ func staticOperandType(o Operand) attr.Kind {
 	}
 }
 
-// checkOrderableTypes rejects literals of types that have no order.
+// checkOrderableTypes rejects literals whose types cannot be ordered.
 func (p *parser) checkOrderableTypes(op string, operands ...Operand) {
 	for _, o := range operands {
 		switch k := staticOperandType(o); k {
@@ -163,9 +164,9 @@ func (p *parser) checkBetweenBounds(lo, hi Operand) {
 	}
 }
 
-// formatValue writes a value as messages do: {S:text}.
+// formatValue formats v as it appears in DynamoDB's error messages, for example {S:text}.
 func formatValue(v attr.Value) string {
-	b, _ := json.Marshal(v) // a value always marshals
+	b, _ := json.Marshal(v) // marshaling a Value cannot fail
 	out := make([]byte, 0, len(b))
 	for _, c := range b {
 		if c != '"' {

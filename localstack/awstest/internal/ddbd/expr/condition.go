@@ -2,7 +2,8 @@ package expr
 
 import "github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/attr"
 
-// ParseCondition parses a ConditionExpression or FilterExpression; parameter is that name.
+// ParseCondition parses a ConditionExpression or FilterExpression. parameter is the name of the request parameter, for
+// use in error messages.
 func (p *Placeholders) ParseCondition(parameter, text string) (Condition, error) {
 	ps, err := p.newParser(text)
 	if err != nil {
@@ -15,15 +16,16 @@ func (p *Placeholders) ParseCondition(parameter, text string) (Condition, error)
 	return cond, nil
 }
 
-// conditionOrOperand is a parsed part that is still either a condition or an operand: only what follows
-// tells what "(a)" is. parens remembers the last pair around it.
+// conditionOrOperand is a parsed node that may be either a condition or an operand, since the parser cannot tell which
+// one to expect inside parentheses until it sees what follows them. parens records whether the node is parenthesized,
+// so that redundant parentheses can be rejected.
 type conditionOrOperand struct {
 	cond    Condition
 	operand Operand
 	parens  bool
 }
 
-// asCondition takes a node where only a condition may stand.
+// asCondition returns n as a condition. It records an error if n is an operand.
 func (p *parser) asCondition(n conditionOrOperand) Condition {
 	if n.cond == nil {
 		if _, ok := n.operand.(SizeFunction); ok {
@@ -36,7 +38,7 @@ func (p *parser) asCondition(n conditionOrOperand) Condition {
 	return n.cond
 }
 
-// asOperand takes a node where only an operand may stand.
+// asOperand returns n as an operand. It records an error if n is a condition.
 func (p *parser) asOperand(n conditionOrOperand) Operand {
 	if n.operand == nil {
 		if f, ok := n.cond.(ConditionFunction); ok {
@@ -145,7 +147,7 @@ func (p *parser) parseIn(n conditionOrOperand) conditionOrOperand {
 	return conditionOrOperand{cond: In{x, list}}
 }
 
-// parseArguments parses operands up to and with the closing parenthesis.
+// parseArguments parses comma-separated operands up to and including the closing parenthesis.
 func (p *parser) parseArguments() []Operand {
 	args := []Operand{p.asOperand(p.parsePrimary())}
 	for p.accept(",") {
@@ -182,7 +184,7 @@ func (p *parser) parseFunction() conditionOrOperand {
 	args := p.parseArguments()
 	p.operators++
 	if p.err != nil || !p.checkFunction(name, args) {
-		// Any node will do: the fault found is what the caller reports.
+		// An error has been recorded, so this placeholder node is never evaluated.
 		return conditionOrOperand{cond: ConditionFunction{Name: name}, operand: Literal{}}
 	}
 	if name == fnSize {
@@ -191,9 +193,9 @@ func (p *parser) parseFunction() conditionOrOperand {
 	return conditionOrOperand{cond: ConditionFunction{Name: name, Args: args}}
 }
 
-// Operand is what a comparison or an assignment works on: a [Path], [Literal], [SizeFunction] or,
-// in updates, an [Arithmetic], [IfNotExists] or [ListAppend]. The zero value means that
-// the attribute is absent.
+// Operand is an input to a comparison or assignment: a [Path], [Literal] or [SizeFunction] or, in updates, an
+// [Arithmetic], [IfNotExists] or [ListAppend]. Its Value method returns the zero [attr.Value] if the attribute is
+// absent.
 type Operand interface {
 	Value(item attr.Item) (attr.Value, error)
 }
@@ -203,16 +205,17 @@ type Condition interface {
 	Eval(item attr.Item) bool
 }
 
-// Literal is a :value.
+// Literal is a constant supplied through a placeholder such as :value.
 type Literal struct{ Val attr.Value }
 
-// Value returns the literal whatever the item.
+// Value returns the literal's value and ignores the item.
 func (l Literal) Value(attr.Item) (attr.Value, error) { return l.Val, nil }
 
-// SizeFunction is the size function.
+// SizeFunction is a call to DynamoDB's size function.
 type SizeFunction struct{ Of Operand }
 
-// Value is absent where size does not apply, which makes the comparison false.
+// Value returns the size of the operand. If the operand has no size, it returns the zero Value, which comparisons treat
+// as an absent attribute.
 func (s SizeFunction) Value(item attr.Item) (attr.Value, error) {
 	v, err := s.Of.Value(item)
 	if n, ok := v.Length(); ok {
@@ -228,19 +231,19 @@ type (
 	Or struct{ X, Y Condition }
 	// Not is NOT X.
 	Not struct{ X Condition }
-	// Comparison is X Op Y with one of = <> < <= > >=.
+	// Comparison is X Op Y, where Op is =, <>, <, <=, > or >=.
 	Comparison struct {
 		Op   string
 		X, Y Operand
 	}
-	// Between is X BETWEEN Lo AND Hi, bounds included.
+	// Between is X BETWEEN Lo AND Hi. Both bounds are inclusive.
 	Between struct{ X, Lo, Hi Operand }
 	// In is X IN (List...).
 	In struct {
 		X    Operand
 		List []Operand
 	}
-	// ConditionFunction is a condition function, named as in the expression.
+	// ConditionFunction is a call to a condition function such as attribute_exists.
 	ConditionFunction struct {
 		Name string
 		Args []Operand
@@ -256,8 +259,8 @@ func (o Or) Eval(item attr.Item) bool { return o.X.Eval(item) || o.Y.Eval(item) 
 // Eval implements [Condition].
 func (n Not) Eval(item attr.Item) bool { return !n.X.Eval(item) }
 
-// Eval compares two operands. An absent operand makes every comparison false except <>,
-// which is true; so do operands of different types.
+// Eval compares the two operands. If either is absent or their types differ, <> is true and every other comparison is
+// false.
 func (c Comparison) Eval(item attr.Item) bool {
 	x, y := evalOperand(c.X, item), evalOperand(c.Y, item)
 	equal := x.Exists() && y.Exists() && x.Equal(y)
@@ -322,7 +325,7 @@ func beginsWith(x, y attr.Value) bool {
 	return text && x.Kind == y.Kind && len(x.Str) >= len(y.Str) && x.Str[:len(y.Str)] == y.Str
 }
 
-// evalOperand evaluates an operand of a condition; those cannot fail.
+// evalOperand evaluates an operand that cannot fail, such as a literal or any other operand of a condition.
 func evalOperand(o Operand, item attr.Item) attr.Value {
 	v, _ := o.Value(item)
 	return v

@@ -1,6 +1,5 @@
-// Package expr parses and evaluates DynamoDB's expressions: conditions, filters, key
-// conditions, updates and projections. Parsing checks everything the service checks
-// before it looks at an item (syntax, placeholders, reserved words, operand types), in
-// the service's words. The grammar is described at
+// Package expr parses and evaluates DynamoDB expressions: conditions, filters, key conditions, updates and projections.
+// The parser checks everything that DynamoDB checks before reading an item (syntax, placeholders, reserved words and
+// operand types) and returns the same error messages. The grammar is described at
 // https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/Expressions.html
 package expr

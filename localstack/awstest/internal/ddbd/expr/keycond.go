@@ -6,8 +6,8 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/attr"
 )
 
-// KeyAttr is one attribute of the key that a query may use. An empty name means that
-// there is no sort key.
+// KeyAttr describes a key attribute of the table or index being queried. For the sort key, an empty Name means that
+// there is none.
 type KeyAttr struct {
 	Name string
 	Kind attr.Kind
@@ -16,17 +16,17 @@ type KeyAttr struct {
 // KeyCondition is a parsed KeyConditionExpression.
 type KeyCondition struct {
 	Hash attr.Value
-	Sort *SortKeyCondition // nil takes the whole partition
+	Sort *SortKeyCondition // nil matches the whole partition
 }
 
-// SortKeyCondition restricts the sort key: Op is = < <= > >= BETWEEN or begins_with, with two
-// values for BETWEEN and one for the others.
+// SortKeyCondition is a condition on the sort key. Op is =, <, <=, >, >=, BETWEEN or begins_with. Values has two
+// elements for BETWEEN and one for the other operators.
 type SortKeyCondition struct {
 	Op     string
 	Values []attr.Value
 }
 
-// Match tests an encoded sort key. The keys that match are neighbors in key order.
+// Match reports whether an encoded sort key satisfies the condition. The matching keys form a contiguous range.
 func (c *SortKeyCondition) Match(key string) bool {
 	if c == nil {
 		return true
@@ -50,7 +50,7 @@ func (c *SortKeyCondition) Match(key string) bool {
 	}
 }
 
-// LowerBound is the lowest encoded sort key that can match.
+// LowerBound returns an encoded sort key below which no key can match.
 func (c *SortKeyCondition) LowerBound() string {
 	if c == nil || c.Op[0] == '<' {
 		return ""
@@ -58,7 +58,7 @@ func (c *SortKeyCondition) LowerBound() string {
 	return c.Values[0].OrderPreservingEncoding()
 }
 
-// UpperBound is the highest encoded sort key that can match; ok is false where there is no
+// UpperBound returns an encoded sort key above which no key can match. ok is false if the condition has no explicit
 // upper bound.
 func (c *SortKeyCondition) UpperBound() (high string, ok bool) {
 	switch {
@@ -71,13 +71,13 @@ func (c *SortKeyCondition) UpperBound() (high string, ok bool) {
 	}
 }
 
-// keyComparison is one comparison of a key condition, attribute first.
+// keyComparison is one comparison in a key condition, normalized so that the attribute is on the left.
 type keyComparison struct {
 	name string
 	SortKeyCondition
 }
 
-// ParseKeyCondition parses a KeyConditionExpression for a key.
+// ParseKeyCondition parses a KeyConditionExpression and validates it against the given hash and sort keys.
 func (p *Placeholders) ParseKeyCondition(text string, hash, sort KeyAttr) (KeyCondition, error) {
 	var k KeyCondition
 	cond, err := p.ParseCondition("KeyConditionExpression", text)

@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/attr"
 )
 
-// Limits of expressions, from
+// Expression limits, from
 // https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/Constraints.html
 const (
 	maxSize       = 4096
@@ -19,7 +19,7 @@ const (
 	maxPathDepth  = attr.MaxDepth
 )
 
-// errorPriority orders errors. If an expression has several, the service reports the one with the lowest value.
+// errorPriority ranks errors. If an expression has several errors, DynamoDB reports the one with the lowest value.
 type errorPriority uint8
 
 const (
@@ -37,8 +37,8 @@ const (
 	numRanks
 )
 
-// parser is a recursive-descent parser for DynamoDB's expressions. A syntax error ends it: syntaxError moves to the end
-// of the text, where every rule stops.
+// parser is a recursive-descent parser for DynamoDB expressions. It stops at the first syntax error: syntaxError skips
+// to the end of the input, which makes every parse method return.
 type parser struct {
 	params       *Placeholders
 	text         string
@@ -49,7 +49,7 @@ type parser struct {
 	errorsByRank [numRanks]string
 }
 
-// newParser rejects what is not worth tokenizing.
+// newParser returns a parser for text, or an error if text is blank or too long.
 func (p *Placeholders) newParser(text string) (*parser, error) {
 	switch {
 	case strings.TrimSpace(text) == "":
@@ -60,7 +60,8 @@ func (p *Placeholders) newParser(text string) (*parser, error) {
 	return &parser{params: p, text: text, tokens: tokenize(text)}, nil
 }
 
-// finish reports the first fault found, or tokens left over.
+// finish returns the error to report for the expression, if any. Syntax errors, including unconsumed tokens, take
+// precedence, followed by the operator limit and then the recorded errors in priority order.
 func (p *parser) finish() error {
 	if p.peek().kind != tokEOF {
 		p.syntaxError()
@@ -79,7 +80,7 @@ func (p *parser) finish() error {
 	return nil
 }
 
-// invalidParameterError puts the parameter's name in front of an error message.
+// invalidParameterError prefixes the message of err with the name of the request parameter.
 func invalidParameterError(parameter string, err error) error {
 	if err == nil {
 		return nil
@@ -103,7 +104,7 @@ func (p *parser) next() token {
 	return t
 }
 
-// accept consumes the punctuation if it is next.
+// accept consumes the next token if it is punct, and reports whether it did.
 func (p *parser) accept(punct string) bool {
 	if p.peek().isPunct(punct) {
 		p.next()
@@ -126,7 +127,8 @@ func (p *parser) expect(punct string) {
 	}
 }
 
-// syntaxError records a syntax error at the next token, quoting its neighbors.
+// syntaxError records a syntax error at the next token, quoting the surrounding text, and skips to the end of the
+// input.
 func (p *parser) syntaxError() {
 	if p.err == nil {
 		t := p.peek()
@@ -197,7 +199,7 @@ func (p *parser) parseIndex() PathElement {
 	return PathElement{Index: int(n)}
 }
 
-// parseLiteral parses a :value that is known to be next.
+// parseLiteral parses a :value placeholder. The caller must have checked that the next token is one.
 func (p *parser) parseLiteral() Literal {
 	t := p.next()
 	v, ok := p.params.values[t.text]
@@ -209,8 +211,8 @@ func (p *parser) parseLiteral() Literal {
 	return Literal{Val: v}
 }
 
-// isGrammarKeyword matches the words that can never be attribute names, since the grammar itself
-// uses them; other reserved words are rejected by name.
+// isGrammarKeyword reports whether t is a keyword of the condition grammar. Using one as an attribute name is a syntax
+// error, whereas other reserved words cause a "reserved keyword" error.
 func isGrammarKeyword(t token) bool {
 	return slices.ContainsFunc([]string{"AND", "OR", "NOT", "IN", "BETWEEN"}, t.isKeyword)
 }
@@ -227,7 +229,7 @@ const (
 	tokBad
 )
 
-// token knows where it stands in the text, since errors quote the text around it.
+// token is a lexical token. It records its position so that error messages can quote the surrounding text.
 type token struct {
 	kind       tokenKind
 	text       string
@@ -236,7 +238,7 @@ type token struct {
 
 func (t token) isPunct(s string) bool { return t.kind == tokPunct && t.text == s }
 
-// isKeyword compares a bare word with an upper-case keyword.
+// isKeyword reports whether t is the keyword s, ignoring case.
 func (t token) isKeyword(s string) bool { return t.kind == tokWord && strings.EqualFold(t.text, s) }
 
 func tokenize(text string) []token {
@@ -254,8 +256,8 @@ func tokenize(text string) []token {
 	}
 }
 
-// scanToken returns the kind and length of the token at the start of s. A bare word may not
-// begin with an underscore or a digit; after # and : both may.
+// scanToken returns the kind and length of the token at the start of s. A bare word cannot begin with an underscore or
+// a digit, but a placeholder name after # or : can.
 func scanToken(s string) (tokenKind, int) {
 	switch c := s[0]; {
 	case isLetter(c):
@@ -294,19 +296,18 @@ func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
 func isWordPart(c byte) bool { return isLetter(c) || isDigit(c) || c == '_' }
 
-// ValidationError is a ValidationException's message.
+// ValidationError is an error that is returned to the client as a ValidationException.
 type ValidationError struct{ Message string }
 
-// Error returns the message alone: clients see it word for word.
+// Error returns the message without a prefix, because it is sent to clients verbatim.
 func (e *ValidationError) Error() string { return e.Message }
 
 func errorf(format string, args ...any) error {
 	return &ValidationError{Message: fmt.Sprintf(format, args...)}
 }
 
-// Placeholders holds the placeholders of one request. Its parse methods mark what they use, so
-// that [Placeholders.CheckAllUsed] can reject the rest. It serves one request and is not safe for
-// concurrent use.
+// Placeholders holds the expression attribute names and values of a single request. Its parse methods track which ones
+// are used, so that [Placeholders.CheckAllUsed] can reject the rest. It is not safe for concurrent use.
 type Placeholders struct {
 	names      map[string]string
 	values     map[string]attr.Value
@@ -314,8 +315,8 @@ type Placeholders struct {
 	usedValues map[string]bool
 }
 
-// NewPlaceholders checks the placeholders' spelling. A nil map means "not given"; an empty one
-// is rejected, as the service does.
+// NewPlaceholders returns the placeholders of a request after validating their syntax. A nil map means that the
+// parameter was omitted. An empty map is an error, as it is in DynamoDB.
 func NewPlaceholders(names map[string]string, values map[string]attr.Value) (*Placeholders, error) {
 	if names != nil && len(names) == 0 {
 		return nil, errorf("ExpressionAttributeNames must not be empty")

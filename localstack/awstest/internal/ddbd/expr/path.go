@@ -10,8 +10,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/attr"
 )
 
-// PathElement is one element of a document path: a map's key, or a list's index where Name is
-// empty.
+// PathElement is one element of a document path: a map key, or a list index if Name is empty.
 type PathElement struct {
 	Name  string
 	Index int
@@ -20,7 +19,7 @@ type PathElement struct {
 // Path is a document path such as a.b[0].
 type Path []PathElement
 
-// Value looks the path up; the zero value when nothing is there.
+// Value returns the value at path p in item, or the zero Value if there is none.
 func (p Path) Value(item attr.Item) (attr.Value, error) {
 	v := attr.Value{Kind: attr.KindM, Map: item}
 	for _, step := range p {
@@ -36,7 +35,7 @@ func (p Path) Value(item attr.Item) (attr.Value, error) {
 	return v, nil
 }
 
-// String writes the path as the service's messages do: [a, [0], b].
+// String formats the path as it appears in DynamoDB's error messages, for example [a, [0], b].
 func (p Path) String() string {
 	parts := make([]string, len(p))
 	for i, step := range p {
@@ -79,10 +78,10 @@ func (p Path) conflictWith(o Path) string {
 	return "overlap"
 }
 
-// Projection picks parts of an item.
+// Projection selects which attributes of an item to return.
 type Projection struct{ root *projectionNode }
 
-// projectionNode is a tree of the paths wanted; a leaf takes all below it.
+// projectionNode is a node in the tree of selected paths. A leaf selects the entire value at its path.
 type projectionNode struct {
 	names   map[string]*projectionNode
 	indexes map[int]*projectionNode
@@ -106,7 +105,7 @@ func (p *Placeholders) ParseProjection(text string) (*Projection, error) {
 	return NewProjection(paths), nil
 }
 
-// NewProjection makes a projection of paths that do not overlap.
+// NewProjection returns a projection that selects the given paths, which must not overlap.
 func NewProjection(paths []Path) *Projection {
 	root := &projectionNode{}
 	for _, path := range paths {
@@ -142,7 +141,7 @@ func (p *projectionNode) child(step PathElement) *projectionNode {
 	return p.indexes[step.Index]
 }
 
-// Apply returns the parts of item; nil projects everything.
+// Apply returns the selected parts of item. A nil Projection selects the whole item.
 func (p *Projection) Apply(item attr.Item) attr.Item {
 	if p == nil || item == nil {
 		return item
@@ -154,7 +153,8 @@ func (p *Projection) Apply(item attr.Item) attr.Item {
 	return v.Map
 }
 
-// apply returns the selected parts of v, or the zero value. It leaves no gaps in lists.
+// apply returns the selected parts of v, or the zero Value if none exist. Selected list elements are compacted into a
+// list without gaps.
 func (p *projectionNode) apply(v attr.Value) attr.Value {
 	switch {
 	case p.names == nil && p.indexes == nil:
@@ -186,7 +186,7 @@ func (p *projectionNode) apply(v attr.Value) attr.Value {
 	return attr.Value{}
 }
 
-// AttributeNames lists the top-level attributes that a condition reads, each as often as it is used.
+// AttributeNames lists the top-level attributes that a condition reads. A name appears once for each use.
 func AttributeNames(cond Condition) []string {
 	switch c := cond.(type) {
 	case And:

@@ -2,14 +2,14 @@ package expr
 
 import "strings"
 
-// isReservedWord reports whether an attribute name must be written as a placeholder. Only full
-// names count, in any case. The list is
+// isReservedWord reports whether name is a reserved word, which an expression can refer to only through a placeholder.
+// It matches whole names, ignoring case. The list comes from
 // https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/ReservedWords.html
 func isReservedWord(name string) bool {
 	return strings.Contains(reservedWords, " "+strings.ToUpper(name)+" ")
 }
 
-// reservedWords has a blank before and after every word.
+// reservedWords has a space before and after every word so that a substring search can match whole words.
 const reservedWords = "" +
 	" ABORT ABSOLUTE ACTION ADD AFTER AGENT AGGREGATE ALL ALLOCATE ALTER ANALYZE AND ANY ARCHIVE ARE" +
 	" ARRAY AS ASC ASCII ASENSITIVE ASSERTION ASYMMETRIC AT ATOMIC ATTACH ATTRIBUTE AUTH AUTHORIZATION" +

@@ -6,8 +6,8 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/attr"
 )
 
-// UpdateAction is one action of an update expression. Value is the right side of SET, ADD and
-// DELETE, nil for REMOVE.
+// UpdateAction is one action of an update expression. Value is the right-hand side of a SET, ADD or DELETE action, and
+// is nil for REMOVE.
 type UpdateAction struct {
 	Path  Path
 	Value Operand
@@ -87,7 +87,7 @@ func (p *parser) parseSet() UpdateAction {
 	return UpdateAction{Path: path, Value: p.parseSetValue()}
 }
 
-// parseSetValue parses operand [+|- operand]; parentheses may surround the whole.
+// parseSetValue parses the right-hand side of a SET action: operand [+|- operand], optionally in parentheses.
 func (p *parser) parseSetValue() Operand {
 	x := p.parseSetOperand()
 	for _, op := range []string{"+", "-"} {
@@ -108,7 +108,8 @@ func (p *parser) parseSetValue() Operand {
 	return x
 }
 
-// rejectArithmetic rejects a sum where the grammar wants a single operand: sums do not nest.
+// rejectArithmetic records a syntax error if o is a sum or difference, because the grammar does not allow nested
+// arithmetic. It returns o.
 func (p *parser) rejectArithmetic(o Operand) Operand {
 	if _, ok := o.(Arithmetic); ok {
 		p.syntaxError()
@@ -175,7 +176,7 @@ func (p *parser) parseSetFunction() Operand {
 	return Literal{}
 }
 
-// parseAddOrDelete parses an action of ADD or DELETE, which take a literal only.
+// parseAddOrDelete parses an ADD or DELETE action, whose operand must be a literal.
 func (p *parser) parseAddOrDelete(section string) UpdateAction {
 	path := p.parsePath()
 	if p.peek().kind != tokValue {
@@ -192,13 +193,13 @@ func (p *parser) parseAddOrDelete(section string) UpdateAction {
 	return UpdateAction{Path: path, Value: l}
 }
 
-// Arithmetic is X + Y or X - Y in SET.
+// Arithmetic is X + Y or X - Y in a SET action.
 type Arithmetic struct {
 	Minus bool
 	X, Y  Operand
 }
 
-// Value computes exactly, within 38 digits.
+// Value returns the exact sum or difference. It fails if the result needs more than 38 significant digits.
 func (a Arithmetic) Value(item attr.Item) (attr.Value, error) {
 	x, err := evalAsKind(a.X, item, attr.KindN)
 	if err != nil {
@@ -222,7 +223,7 @@ type IfNotExists struct {
 	Else Operand
 }
 
-// Value is the attribute's, or that of Else where it is absent.
+// Value returns the value at Path, or the value of Else if that attribute is absent.
 func (e IfNotExists) Value(item attr.Item) (attr.Value, error) {
 	if v, _ := e.Path.Value(item); v.Exists() {
 		return v, nil
@@ -233,7 +234,7 @@ func (e IfNotExists) Value(item attr.Item) (attr.Value, error) {
 // ListAppend is list_append(X, Y).
 type ListAppend struct{ X, Y Operand }
 
-// Value is a list of both lists' elements.
+// Value returns the concatenation of the two lists.
 func (a ListAppend) Value(item attr.Item) (attr.Value, error) {
 	x, err := evalAsKind(a.X, item, attr.KindL)
 	if err != nil {
@@ -285,8 +286,8 @@ func typeName(k attr.Kind) string {
 	}
 }
 
-// Apply returns the item after the update; the given one stays as it is. Every right side
-// sees the item as it was before.
+// Apply returns an updated copy of item, leaving the original unchanged. Every right-hand side is evaluated against the
+// original item.
 func (u *Update) Apply(item attr.Item) (attr.Item, error) {
 	type change struct {
 		path Path
@@ -309,8 +310,8 @@ func (u *Update) Apply(item attr.Item) (attr.Item, error) {
 	for _, a := range u.Delete {
 		shrink = append(shrink, change{a.Path, editForDeleteAction(evalOperand(a.Value, item))})
 	}
-	// Elements set beyond a list's end are appended in order of their index, and removals
-	// go from the back, so that every index means the list as it was.
+	// Elements that are set past the end of a list are appended in index order. Removals run from back to front so that
+	// they do not shift the indexes of elements that have yet to be removed.
 	slices.SortStableFunc(grow, func(a, b change) int { return a.path.compare(b.path) })
 	slices.SortStableFunc(shrink, func(a, b change) int { return b.path.compare(a.path) })
 
@@ -326,7 +327,7 @@ func (u *Update) Apply(item attr.Item) (attr.Item, error) {
 	return root.Map, nil
 }
 
-// attributeEditFunc maps the old value at a path to the new one. The zero value means absent.
+// attributeEditFunc maps the old value at a path to the new one. The zero Value represents an absent attribute.
 type attributeEditFunc func(attr.Value) (attr.Value, error)
 
 func editForSetAction(v attr.Value) attributeEditFunc {
@@ -367,7 +368,7 @@ func editForDeleteAction(v attr.Value) attributeEditFunc {
 	}
 }
 
-// applyEdit applies e at path below v, which the caller owns.
+// applyEdit applies e to the value at path within v. It modifies v in place, so v must not be shared.
 func applyEdit(v *attr.Value, path Path, e attributeEditFunc) error {
 	step, last := path[0], len(path) == 1
 	if (step.Name != "") != (v.Kind == attr.KindM) || (step.Name == "" && v.Kind != attr.KindL) {
