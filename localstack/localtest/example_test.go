@@ -26,7 +26,7 @@ func ExampleStack_Run() {
 		stack.Send(consumertest.Message("user-1", `{"to": "ann@example.com"}`))
 		stack.Run(cfg)
 		for _, deadLetter := range stack.DeadLetters() {
-			t.Errorf("got a dead letter for %s, want none", deadLetter.DeadLetterReason)
+			t.Errorf("got a dead letter with reason %s, want none", deadLetter.DeadLetterReason)
 		}
 	}
 }

@@ -29,7 +29,7 @@ func (o options) loadAWSConfig(ctx context.Context) (aws.Config, error) {
 		config.WithEC2IMDSClientEnableState(imds.ClientDisabled),
 	)
 	if err != nil {
-		return aws.Config{}, fmt.Errorf("the AWS configuration does not load: %w", err)
+		return aws.Config{}, fmt.Errorf("load AWS configuration: %w", err)
 	}
 	return cfg, nil
 }
@@ -66,7 +66,7 @@ func (o options) newClients(cfg aws.Config) (clients, error) {
 		err = errors.Join(err, requireEmulator("DynamoDB", c.dynamo.Options().BaseEndpoint))
 	}
 	if err != nil {
-		return clients{}, fmt.Errorf("%w\nsetup serves only emulators: name yours with -endpoint or AWS_ENDPOINT_URL, "+
+		return clients{}, fmt.Errorf("%w\nsetup requires an emulator: specify one with -endpoint or AWS_ENDPOINT_URL, "+
 			"or start one with -local; for an AWS account, see docs/deploying.md", err)
 	}
 	return c, nil

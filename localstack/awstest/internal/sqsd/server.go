@@ -95,13 +95,13 @@ func (h apiHandler) callQueueOperation(op string, body []byte) (any, *wire.Error
 	case "StartMessageMoveTask":
 		return decodeAndRun(body, h.startMessageMoveTask)
 	}
-	return nil, apiError("UnknownOperationException", "the operation %s is not known to awstest", op)
+	return nil, apiError("UnknownOperationException", "awstest does not support the operation %s", op)
 }
 
 func decodeAndRun[T any](body []byte, f func(T) (any, *wire.Error)) (any, *wire.Error) {
 	var in T
 	if err := json.Unmarshal(body, &in); err != nil {
-		return nil, apiError("SerializationException", "the request is no JSON of the expected form: %v", err)
+		return nil, apiError("SerializationException", "cannot decode the JSON request body: %v", err)
 	}
 	return f(in)
 }
