@@ -28,24 +28,25 @@ import (
 
 var _ queue.Source = (*adapter.Source)(nil)
 
-// A harness is a queue with a dead-letter queue, reached through the AWS SDK.
+// A harness provides a queue, its dead-letter queue, and an AWS SDK client for both.
 type harness struct {
 	t      *testing.T
 	server *awstest.Server
 	client *sqs.Client
-	queue  string // URLs
-	dead   string
+	queue  string // URL of the queue
+	dead   string // URL of the dead-letter queue
 	log    basetest.SyncBuffer
 }
 
-// inBubble runs a test on fake time with a queue in the process. At its end nothing may be left running: the bubble
-// fails else.
+// inBubble runs f in a synctest bubble, with a fake clock and an in-process queue. The test fails if it leaks a
+// goroutine.
 func inBubble(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { f(t, newHarness(t, nil)) })
 }
 
-// newHarness makes the queue with attributes beside those of the harness's own.
+// newHarness creates the queue "work" and its dead-letter queue. The given queue attributes override the defaults, and
+// an empty value removes a default.
 func newHarness(t *testing.T, attributes map[string]string) *harness {
 	t.Helper()
 	h := &harness{t: t, server: awstest.New()}
@@ -85,7 +86,7 @@ func (h *harness) makeQueue(name string, attributes map[string]string) string {
 	return aws.ToString(out.QueueUrl)
 }
 
-// open makes a source that is closed at the test's end.
+// open creates a source that is closed when the test ends.
 func (h *harness) open(cfg adapter.Config) *adapter.Source {
 	h.t.Helper()
 	if cfg.Logger == nil {
@@ -156,7 +157,7 @@ func (h *harness) take(s *adapter.Source, n int) []*queue.Message {
 	return got
 }
 
-// left is what lies in the queue.
+// left returns the messages that remain in the queue.
 func (h *harness) left() []awstest.Message { return h.server.Messages("work") }
 
 func (h *harness) wantLeft(n int) {
@@ -166,7 +167,7 @@ func (h *harness) wantLeft(n int) {
 	}
 }
 
-// calls lists the bodies of the calls of an operation.
+// calls returns the decoded request bodies of all recorded calls to the given SQS operation.
 func (h *harness) calls(operation string) (bodies []map[string]any) {
 	h.t.Helper()
 	for _, c := range h.server.Calls() {
@@ -182,7 +183,7 @@ func (h *harness) calls(operation string) (bodies []map[string]any) {
 	return bodies
 }
 
-// entries are the entries of a batch call, in their order.
+// entries returns the entries of a batch request, in order.
 func entries(call map[string]any) (out []map[string]any) {
 	list, _ := call["Entries"].([]any)
 	for _, e := range list {
@@ -200,7 +201,7 @@ func entryIDs(call map[string]any) (ids []string) {
 	return ids
 }
 
-// each runs f for all messages at a time and returns what failed, by message.
+// each calls f concurrently for every message and returns the results in the same order as msgs.
 func each(msgs []*queue.Message, f func(*queue.Message) error) []error {
 	errs := make([]error, len(msgs))
 	var wg sync.WaitGroup
@@ -211,7 +212,7 @@ func each(msgs []*queue.Message, f func(*queue.Message) error) []error {
 	return errs
 }
 
-// during runs f while nobody waits for it, and returns a way to wait.
+// during runs f in a new goroutine and returns a function that waits for it to finish.
 func during(f func()) (wait func()) {
 	done := make(chan struct{})
 	go func() {
@@ -221,7 +222,7 @@ func during(f func()) (wait func()) {
 	return func() { <-done }
 }
 
-// elapse lets time pass: only for what the queue does by its own clock.
+// elapse sleeps for d. Use it only to wait for time-driven behavior, such as the expiry of a visibility timeout.
 func elapse(d time.Duration) { <-time.After(d) }
 
 func sorted[T cmp.Ordered](s []T) []T {
@@ -230,13 +231,13 @@ func sorted[T cmp.Ordered](s []T) []T {
 	return s
 }
 
-// inFIFO runs a test on fake time with a FIFO queue in the process.
+// inFIFO is like inBubble, but uses a FIFO queue.
 func inFIFO(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { f(t, newFIFOHarness(t, nil)) })
 }
 
-// newFIFOHarness makes the queue work.fifo, whose dead letters go to work-dead.fifo.
+// newFIFOHarness creates the queue work.fifo and its dead-letter queue, work-dead.fifo.
 func newFIFOHarness(t *testing.T, attributes map[string]string) *harness {
 	t.Helper()
 	h := newHarness(t, nil)
@@ -247,7 +248,7 @@ func newFIFOHarness(t *testing.T, attributes map[string]string) *harness {
 	return h
 }
 
-// sendTo sends to a group, each message under a deduplication id of its own.
+// sendTo sends the bodies to a message group, each with a unique deduplication ID.
 func (h *harness) sendTo(group string, bodies ...string) (ids []string) {
 	h.t.Helper()
 	for _, b := range bodies {
@@ -279,7 +280,7 @@ func numbered(prefix string, n int) (all []string) {
 	return all
 }
 
-// deadLetters takes all dead letters out, as SQS shows them.
+// deadLetters receives every visible message from the dead-letter queue and returns the raw SQS messages.
 func (h *harness) deadLetters() (all []types.Message) {
 	h.t.Helper()
 	for {
@@ -301,7 +302,7 @@ func deleteOf(queue string, handle *string) *sqs.DeleteMessageInput {
 	return &sqs.DeleteMessageInput{QueueUrl: &queue, ReceiptHandle: handle}
 }
 
-// batchOf makes one call of several messages, so that a poll that waits finds all of them.
+// batchOf builds a request that sends all the bodies in one batch, so that a waiting long poll receives them together.
 func batchOf(queue, group string, bodies []string) *sqs.SendMessageBatchInput {
 	in := &sqs.SendMessageBatchInput{QueueUrl: &queue}
 	for i, b := range bodies {

@@ -26,10 +26,11 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// serverVisibility: the least that the source takes, since the checks wait for its end in real time.
+// serverVisibility is the shortest visibility timeout that the source accepts. It is kept short because the tests wait
+// in real time for it to expire.
 const serverVisibility = 3 * time.Second
 
-// onServer makes a fresh queue with a dead-letter queue on the server that CLAIMONCE_SQS_ENDPOINT names.
+// onServer creates a new queue and dead-letter queue on the server at CLAIMONCE_SQS_ENDPOINT.
 func onServer(t *testing.T) *harness {
 	t.Helper()
 	h := &harness{t: t, client: serverClient(t)}
@@ -41,7 +42,7 @@ func onServer(t *testing.T) *harness {
 	return h
 }
 
-// Failures of entries map back to their messages.
+// When one of several concurrent extensions fails, only the affected message gets the error.
 func TestServerBatchWithAnEntryThatFails(t *testing.T) {
 	t.Parallel()
 	h := onServer(t)
@@ -66,7 +67,7 @@ func TestServerBatchWithAnEntryThatFails(t *testing.T) {
 	}
 }
 
-// A message that was deleted by somebody else: a handle that no server takes for a live one.
+// One of the messages has been deleted by another consumer, so every server treats its receipt handle as invalid.
 func TestServerBatchWithAMessageThatIsGone(t *testing.T) {
 	t.Parallel()
 	h := onServer(t)
@@ -168,7 +169,7 @@ func TestServerCheck(t *testing.T) {
 	wantError(t, err, true, "does not exist")
 }
 
-// shortPolls keeps the checks quick, because Close waits for a running poll.
+// shortPolls speeds up the tests, because Close waits for any poll that is in flight.
 var shortPolls = adapter.Config{WaitTime: 2 * time.Second}
 
 func TestServerContract(t *testing.T) {
@@ -187,8 +188,8 @@ func TestServerContractOfAFIFOQueue(t *testing.T) {
 	adaptertest.Run(t, harness)
 }
 
-// patience is the visibility that the promises are checked with. Calls to moto wait for each other's long polls, so
-// that an extension can come late: there it is longer than it need be.
+// patience returns the visibility timeout for the contract tests. It is doubled on moto, where calls can be blocked by
+// long polls, so an extension may arrive late.
 func patience(t *testing.T) time.Duration {
 	t.Helper()
 	if serverName(t) == "moto" {
@@ -197,7 +198,7 @@ func patience(t *testing.T) time.Duration {
 	return serverVisibility
 }
 
-// knownOf is what the server breaks by itself, by its name.
+// knownOf returns the contract tests that the server is known to fail, as listed in testdata/servers.txt.
 func knownOf(t *testing.T, fifo bool) map[string]adaptertest.KnownFailure {
 	t.Helper()
 	list, err := os.ReadFile("testdata/servers.txt")
@@ -228,8 +229,8 @@ func drain(t *testing.T, client *sqs.Client, queue string) []queue.Message {
 	return all
 }
 
-// deviates is what is known of third-party servers: the rules that they break. A server that breaks one more, or
-// one less, fails, so that the list stays true.
+// deviates lists the SQS rules that each third-party server is known to violate. To keep the list accurate, the test
+// fails if a server violates an unlisted rule or follows a listed one.
 func deviates() map[string][]string {
 	return map[string][]string{
 		"localstack": {
@@ -245,7 +246,7 @@ func deviates() map[string][]string {
 	}
 }
 
-// What the server does with deduplication is told, whatever it is.
+// This test reports where the server's deduplication behavior differs from that of SQS.
 // Reported elsewhere: emulators deduplicated differently from AWS. https://github.com/softwaremill/elasticmq/issues/354
 func TestServerDeviations(t *testing.T) {
 	basetest.SkipIfShort(t)
@@ -272,7 +273,7 @@ func TestServerDeviations(t *testing.T) {
 	}
 }
 
-// serverName tells the servers apart by pages that only they have.
+// serverName identifies the server by probing URL paths that are unique to each emulator.
 func serverName(t *testing.T) string {
 	t.Helper()
 	for name, path := range map[string]string{
@@ -295,7 +296,8 @@ func serverName(t *testing.T) string {
 	return "unknown"
 }
 
-// On a third-party server: ten attributes in, ten out, and after a move back they are what they were.
+// A message that already has the maximum of ten attributes can be dead-lettered on a third-party server. Its original
+// attributes can be restored, and it keeps its send time when it is moved back.
 func TestServerDeadLetterOfTenAttributes(t *testing.T) {
 	t.Parallel()
 	h := onServer(t)

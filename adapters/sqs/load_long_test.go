@@ -25,7 +25,8 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// serveVariable makes the test's program a server: the responses of a server in the same process are hardly ever lost.
+// serveVariable is the environment variable that makes the test binary run as an SQS server. The server needs its own
+// process because lost responses can rarely be reproduced with an in-process server.
 const serveVariable = "CLAIMONCE_TEST_SERVES"
 
 func TestMain(m *testing.M) {
@@ -39,10 +40,10 @@ func TestMain(m *testing.M) {
 		os.Exit(1)
 	}
 	_, _ = io.WriteString(os.Stdout, l.URL()+"\n")
-	_, _ = io.Copy(io.Discard, os.Stdin) // until the test that started it ends
+	_, _ = io.Copy(io.Discard, os.Stdin) // Block until the parent test closes stdin.
 }
 
-// inAnotherProcess serves until the test ends.
+// inAnotherProcess starts an SQS server in a subprocess, which runs until the test ends.
 func inAnotherProcess(t *testing.T) (endpoint string) {
 	t.Helper()
 	server := exec.CommandContext(t.Context(), os.Args[0])
@@ -54,8 +55,8 @@ func inAnotherProcess(t *testing.T) (endpoint string) {
 	return endpoint
 }
 
-// Before smithy-go 1.31.2, the SDK lost responses of a fast server, and this test lost 40 to 250 of its messages.
-// A lost message is hidden until its visibility timeout ends, which is after this test.
+// Before smithy-go 1.31.2, the SDK could drop responses from a fast server, which made this test lose 40 to 250
+// messages. The visibility timeout outlasts the test, so a redelivery cannot mask a lost message.
 func TestNoBatchIsLost(t *testing.T) {
 	t.Parallel()
 	const messages = 15_000
@@ -103,10 +104,11 @@ func hiddenIn(t *testing.T, client *sqs.Client, queue string) string {
 	return out.Attributes[string(types.QueueAttributeNameApproximateNumberOfMessagesNotVisible)]
 }
 
-// bodyOf is long enough that a response of ten is longer than one read of the network: shorter ones are not lost.
+// bodyOf returns the body of message i. It is padded so that a response with ten messages takes more than one network
+// read, because shorter responses do not trigger the bug.
 func bodyOf(i int) string { return strconv.Itoa(i) + strings.Repeat(".", 1000) }
 
-// fill makes a queue with messages.
+// fill creates a queue that contains the given number of messages.
 func fill(t *testing.T, client *sqs.Client, messages int) (queue string) {
 	t.Helper()
 	made, err := client.CreateQueue(t.Context(), &sqs.CreateQueueInput{QueueName: aws.String("work")})
@@ -127,8 +129,8 @@ func fill(t *testing.T, client *sqs.Client, messages int) (queue string) {
 	return *made.QueueUrl
 }
 
-// work receives as a consumer does, in one goroutine, and acks in many, until all came or a receive brings nothing for
-// a while.
+// work imitates a consumer by receiving in one goroutine and acking in many. It stops when all messages have arrived or
+// a receive times out, and returns the number of deliveries of each body.
 func work(t *testing.T, s *adapter.Source, messages int) map[string]int {
 	t.Helper()
 	seen := map[string]int{}
@@ -136,7 +138,7 @@ func work(t *testing.T, s *adapter.Source, messages int) map[string]int {
 	defer acks.Wait()
 	slots := make(chan struct{}, 64)
 	for total := 0; total < messages; {
-		// Only a test that has lost messages waits this long.
+		// This timeout is reached only if messages were lost.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		got, err := s.Receive(ctx, 10)
 		ended := ctx.Err() != nil

@@ -22,7 +22,7 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// A queue's own visibility counts unless another is configured.
+// The source uses the queue's visibility timeout unless Config overrides it.
 // Reported elsewhere: a library overrode the queue's 150 s visibility timeout with 30 s, so slow handlers ran
 // repeatedly. https://github.com/Particular/NServiceBus/issues/6197
 func TestVisibility(t *testing.T) {
@@ -62,7 +62,7 @@ func TestVisibility(t *testing.T) {
 	}
 }
 
-// What is not asked for is not sent, and a key would seem to be missing.
+// SQS returns only the attributes that a receive requests, so the key would otherwise appear to be missing.
 // Reported elsewhere: the key seemed missing because the receive didn't request it.
 // https://github.com/softwaremill/elasticmq/pull/106
 func TestAllAttributesAreAskedFor(t *testing.T) {
@@ -93,14 +93,15 @@ func TestLastPoll(t *testing.T) {
 		start := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Second)
 		defer cancel()
-		_, _ = s.Receive(ctx, 10) // brings nothing
+		_, _ = s.Receive(ctx, 10) // The queue is empty.
 		if got := s.Describe().LastPoll().Sub(start); got != 40*time.Second {
 			t.Errorf("last poll after %v, want the second response, after 40 s", got)
 		}
 	})
 }
 
-// A repeat by the SDK would hide the messages of a response that was lost, and seem to have found an empty queue.
+// The messages in a lost response are already invisible, so if the SDK retried the receive, the queue would appear to
+// be empty.
 func TestLostResponseIsNotRepeated(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
@@ -118,7 +119,7 @@ func TestLostResponseIsNotRepeated(t *testing.T) {
 	})
 }
 
-// A connection that died in silence must not end the receiving forever.
+// A silently dropped connection must not block Receive forever.
 func TestPollWithoutAResponseEnds(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
@@ -135,7 +136,7 @@ func TestPollWithoutAResponseEnds(t *testing.T) {
 	})
 }
 
-// canceled calls Receive and cancels it after a second.
+// cancelled calls Receive, cancels it after one second, and checks that it returns immediately.
 func (h *harness) cancelled(s *adapter.Source, limit int) {
 	h.t.Helper()
 	ctx, cancel := context.WithCancel(h.t.Context())
@@ -159,7 +160,7 @@ func (h *harness) wantVisible(receives int) {
 	}
 }
 
-// A stop in the middle of a long poll: a message that the queue hands to it afterwards must not stay hidden.
+// If Receive is canceled during a long poll, any messages that the poll returns later must be made visible again.
 func TestCanceledPollGivesBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
@@ -174,7 +175,8 @@ func TestCanceledPollGivesBack(t *testing.T) {
 	})
 }
 
-// The response and the stop come in the same moment: the messages are returned or given back, never forgotten.
+// If the response arrives just as the context expires, its messages must be either returned to the caller or released
+// back to the queue.
 func TestResponseAtTheStop(t *testing.T) {
 	for range 50 {
 		inBubble(t, func(t *testing.T, h *harness) {
@@ -217,7 +219,7 @@ func TestNextReceiveTakesAPollOver(t *testing.T) {
 	})
 }
 
-// sendAtOnce makes a long poll see all messages together.
+// sendAtOnce sends n messages in one batch, so that a long poll receives them together.
 func (h *harness) sendAtOnce(n int) {
 	h.t.Helper()
 	in := &sqs.SendMessageBatchInput{QueueUrl: &h.queue}
@@ -235,7 +237,7 @@ const receiveTime = 10 * time.Millisecond
 
 func (h *harness) slowReceives() { h.server.Inject(awstest.Delay("ReceiveMessage", 0, receiveTime)) }
 
-// receiveTimes calls Receive n times with the same limit, and returns how many messages came.
+// receiveTimes calls Receive n times with the same limit and returns the total number of messages received.
 func (h *harness) receiveTimes(s *adapter.Source, n, limit int) (got int) {
 	h.t.Helper()
 	for range n {
@@ -259,7 +261,7 @@ func (h *harness) hidden() (n int) {
 	return n
 }
 
-// ahead returns a source that has delivered 20 messages of a backlog and keeps ten for the next Receive.
+// ahead returns a source that has delivered 20 messages from a backlog and prefetched ten more for the next Receive.
 func (h *harness) ahead(cfg adapter.Config) *adapter.Source {
 	h.t.Helper()
 	h.sendMany(100)
@@ -341,7 +343,8 @@ func TestOneLongPollAfterABurst(t *testing.T) {
 	})
 }
 
-// An error would make the worker back off, and the other polls' messages would go back meanwhile.
+// Returning the error would make the worker back off, and in the meantime the messages from the successful polls would
+// be released back to the queue.
 func TestOneFailedPollAmongOthersIsOnlyLogged(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.sendMany(20)
@@ -375,7 +378,7 @@ func TestFIFOResponseOfAnEarlierPollSaysWhenItWasPolled(t *testing.T) {
 	})
 }
 
-// cutter breaks the connection in the middle of the next response to an action.
+// cutter is an HTTP client that simulates a broken connection by truncating the next response to a given action.
 type cutter struct {
 	base   aws.HTTPClient
 	action atomic.Pointer[string]
@@ -401,8 +404,8 @@ func (h *harness) openCut(cfg adapter.Config) (*adapter.Source, *cutter) {
 	return h.open(cfg), c
 }
 
-// A response that is cut in its body is repeated like one that never came: the poll of a FIFO queue gets the same
-// messages, and what was done is not told as having failed.
+// A request whose response is truncated is retried as if no response had arrived. A retried receive on a FIFO queue
+// returns the same messages, and a call that took effect is not reported as failed.
 func TestCutResponsesAreRetried(t *testing.T) {
 	t.Parallel()
 	inFIFO(t, func(t *testing.T, h *harness) {
@@ -433,7 +436,7 @@ func TestCutResponsesAreRetried(t *testing.T) {
 	})
 }
 
-// On a standard queue a repeat would hide what the first response brought.
+// On a standard queue, a retry cannot recover the messages in the truncated response and would only mask their loss.
 func TestCutReceiveOfAStandardQueueIsNotRepeated(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {

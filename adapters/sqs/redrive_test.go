@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// A dead letter goes back with all attributes that it had, the tenth too, and is as old as it was.
+// A redriven message keeps its original send time and all of its attributes, even if it has the maximum of ten.
 func TestRedriveBringsBackWhatWasSent(t *testing.T) {
 	for _, n := range []int{0, 4, 9, 10} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -71,8 +71,10 @@ func TestRedriveBringsBackWhatWasSent(t *testing.T) {
 	}
 }
 
-// SQS moves a message between FIFO queues with a new time. What goes back is at least as old as it really is: else it
-// could run after its record has expired; and no older than a queue keeps messages, or it would be rejected at once.
+// SQS resets a message's timestamp when it moves the message to a FIFO dead-letter queue, so Redrive has to estimate
+// the send time. The estimate must not be later than the real time, or the message could run after its record has
+// expired. Nor may it precede the move by more than the queue's retention period, or the message would be rejected as
+// too old.
 func TestRedriveOfWhatSQSMovedItselfMakesNothingYounger(t *testing.T) {
 	const day = 24 * time.Hour
 	for name, c := range map[string]struct{ told, counted time.Duration }{
@@ -88,7 +90,7 @@ func TestRedriveOfWhatSQSMovedItselfMakesNothingYounger(t *testing.T) {
 				h.sendTo("a", "a0")
 				sent := h.take(s, 1)[0].SentAt
 				elapse(3 * day)
-				// Once too often: it is moved.
+				// This receive exceeds maxReceiveCount, so SQS moves the message to the dead-letter queue.
 				if _, err := h.client.ReceiveMessage(t.Context(),
 					&sqs.ReceiveMessageInput{QueueUrl: &h.queue}); err != nil {
 					t.Fatal(err)
@@ -110,7 +112,7 @@ func TestRedriveOfWhatSQSMovedItselfMakesNothingYounger(t *testing.T) {
 						"sent at %s, moved at %s, and back it seems to be from %s, want at most %v before it was moved",
 						sent, moved, got, c.counted)
 				}
-				// Else a look ahead would judge by another age than the worker.
+				// If the times differed, a redrive preview and the worker would disagree about the message's age.
 				if ahead := deadLetter.SentAt; c.told > 0 && !ahead.Equal(got) {
 					t.Errorf("as a dead letter it seems to be from %s, and back from %s", ahead, got)
 				}
@@ -119,7 +121,7 @@ func TestRedriveOfWhatSQSMovedItselfMakesNothingYounger(t *testing.T) {
 	}
 }
 
-// What was sent back although its delete failed is there twice: nothing is lost.
+// If the send succeeds but the delete fails, the message ends up in both queues rather than being lost.
 func TestRedriveLosesNothingWhenTheDeleteFails(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})

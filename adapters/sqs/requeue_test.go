@@ -47,7 +47,7 @@ func TestLastPollOfAStopDeadLettersALastDeliveryWithItsKeyAndReason(t *testing.T
 
 func TestStopDelaysNoMessageBeyondItsRetention(t *testing.T) {
 	withAttributes(t, map[string]string{"MessageRetentionPeriod": "60"}, func(t *testing.T, h *harness) {
-		h.setReceiveLimit(3) // The usual delay is then 25 s.
+		h.setReceiveLimit(3) // With this limit, the redelivery delay would normally be 25s.
 		s := h.openChecked()
 		h.send("k")
 		elapse(50 * time.Second)

@@ -125,7 +125,7 @@ func TestSenderRepeatsEntriesThatFailed(t *testing.T) {
 	})
 }
 
-// An entry that stays rejected fails the send, whose messages are then sent again.
+// If SQS permanently rejects an entry, Send returns an error so that the caller sends the batch again later.
 func TestSenderTellsOfEntriesThatStayRejected(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
@@ -147,12 +147,12 @@ func TestSenderKeepsOrderOfAGroup(t *testing.T) {
 			o.Group = group
 			all = append(all, o)
 		}
-		remove := h.server.Inject(awstest.FailEntries("SendMessageBatch", true, 0)) // the first of a, and no other
+		remove := h.server.Inject(awstest.FailEntries("SendMessageBatch", true, 0)) // rejects group a's first message
 		if err := h.sender().Send(t.Context(), outboxBatch(all...)); err == nil {
 			t.Error("got no error of what was not sent")
 		}
 		remove()
-		// The second call has the second of b alone, at position 0, so that it is rejected too.
+		// The second call contains only group b's second message, which is at index 0 and is therefore rejected too.
 		if got := bodies(h.inFIFO()); !slices.Equal(got, []string{"body 1"}) {
 			t.Errorf("got %v, want nothing behind what was rejected", got)
 		}
@@ -169,7 +169,8 @@ func TestSenderKeepsOrderOfAGroup(t *testing.T) {
 	})
 }
 
-// Customers choose their keys. A stuck message must not hold up another tenant's message with the same key.
+// Customers choose their own keys, so two tenants may use the same one. A stuck message from one tenant must not block
+// the other tenant's message.
 func TestSenderGivesEachTenantsKeyItsOwnGroup(t *testing.T) {
 	t.Parallel()
 	inFIFO(t, func(t *testing.T, h *harness) {
@@ -193,7 +194,8 @@ func TestSenderGivesEachTenantsKeyItsOwnGroup(t *testing.T) {
 	})
 }
 
-// A handler sends after its effect, so a customer's name must not make SQS reject the message.
+// Outbox messages are sent after the side effect has happened, so customer-supplied text such as a name must not cause
+// SQS to reject them.
 func TestSenderTakesTextsThatCustomersChoose(t *testing.T) {
 	t.Parallel()
 	inFIFO(t, func(t *testing.T, h *harness) {
@@ -218,7 +220,7 @@ func TestSenderTakesTextsThatCustomersChoose(t *testing.T) {
 	})
 }
 
-// Package outbox withholds a Sender's error text, unless the error says that it may be logged.
+// Package outbox omits a Sender's error text from logs unless the error opts in by implementing slog.LogValuer.
 func TestSendersAdviceMayBeLogged(t *testing.T) {
 	t.Parallel()
 	inFIFO(t, func(t *testing.T, h *harness) {
@@ -286,11 +288,11 @@ func TestSenderSaysWhatToDo(t *testing.T) {
 				t.Errorf("got %v, want ErrMisconfigured that tells of %q", err, want)
 			}
 		}
-		h.wantLeft(2) // another queue's trouble is not theirs
+		h.wantLeft(2) // A failure on one queue does not block messages to another.
 	})
 }
 
-// Throttling of the key passes by itself; a key that may not be used does not.
+// KMS throttling is transient, whereas an unusable KMS key is a configuration error.
 func TestSenderTellsAThrottledKeyFromOneThatIsRejected(t *testing.T) {
 	t.Parallel()
 	for code, setup := range map[string]bool{

@@ -19,7 +19,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// wantError fails unless err contains all texts, and wraps ErrMisconfigured or not.
+// wantError checks that err contains all of texts, and that it wraps ErrMisconfigured if and only if setup is true.
 func wantError(t *testing.T, err error, setup bool, texts ...string) {
 	t.Helper()
 	if err == nil || errors.Is(err, queue.ErrMisconfigured) != setup {
@@ -33,7 +33,7 @@ func wantError(t *testing.T, err error, setup bool, texts ...string) {
 	}
 }
 
-// withAttributes makes a queue of a harness with settings of its own; "" takes one of the harness's away.
+// withAttributes is like inBubble, but overrides the queue's attributes. An empty value removes a default attribute.
 func withAttributes(t *testing.T, attributes map[string]string, f func(t *testing.T, h *harness)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { f(t, newHarness(t, attributes)) })
@@ -62,7 +62,8 @@ func TestCheckOfAMissingDeadLetterQueue(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		err := h.open(adapter.Config{DeadLetterURL: h.dead + "-missing"}).Check(t.Context())
 		wantError(t, err, true, "dead-letter queue of work", "work-dead-missing", "does not exist")
-		// The redrive policy outlives its queue. That looks like a queue that the role may not see, so it only warns.
+		// The redrive policy remains after its dead-letter queue is deleted. Check only logs a warning, because it
+		// cannot distinguish a deleted queue from one that the role is not allowed to see.
 		if _, err := h.client.DeleteQueue(t.Context(), &sqs.DeleteQueueInput{QueueUrl: &h.dead}); err != nil {
 			t.Fatal(err)
 		}
@@ -151,7 +152,7 @@ func (h *harness) openAt(url string) *adapter.Source {
 	return h.open(adapter.Config{})
 }
 
-// What only an operator can fix says so, and what to do; the rest does not.
+// Errors that only an operator can fix wrap ErrMisconfigured and explain the fix. Transient errors do not.
 func TestCheckTellsWhatAnOperatorMustFix(t *testing.T) {
 	for code, want := range map[string]string{
 		"AccessDeniedException":          "allow sqs:ReceiveMessage",
@@ -177,7 +178,7 @@ func TestCheckTellsWhatAnOperatorMustFix(t *testing.T) {
 				wantError(t, s.Check(t.Context()), want != "", "get the attributes of work", want)
 				_, err := s.Describe().MaxRedeliveryAge(t.Context())
 				wantError(t, err, want != "", want)
-				// A failed call is retried.
+				// The failure is not cached, so the next Check succeeds.
 				remove()
 				if err := s.Check(t.Context()); err != nil {
 					t.Errorf("got %v after it was fixed", err)
@@ -249,8 +250,8 @@ func TestMaxRedeliveryIsTheLongerRetention(t *testing.T) {
 	}
 }
 
-// The longest retention is assumed of a dead-letter queue that may not be asked: too short a guess would let late
-// copies run.
+// If access to the dead-letter queue's attributes is denied, the source assumes the maximum retention period, because
+// an underestimate would allow late duplicates to run.
 func TestADeadLetterQueueThatMayNotBeRead(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		deny := awstest.FailBefore("", http.StatusForbidden, "AccessDeniedException")
@@ -266,7 +267,7 @@ func TestADeadLetterQueueThatMayNotBeRead(t *testing.T) {
 	})
 }
 
-// responding changes a server's responses.
+// responding is an HTTP client that rewrites response bodies.
 type responding struct {
 	base   *http.Client
 	change func(body string) string

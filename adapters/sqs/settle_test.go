@@ -19,7 +19,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// size is how many entries a batch call has.
+// size returns the number of entries in a batch request.
 func size(c awstest.Call) int {
 	var b map[string]any
 	_ = json.Unmarshal(c.Body, &b)
@@ -28,7 +28,7 @@ func size(c awstest.Call) int {
 
 func handle(entry map[string]any) string { return fmt.Sprint(entry["ReceiptHandle"]) }
 
-// gathered runs f while a slow delete is under way, so that what f deletes is gathered.
+// gathered runs f while a slow delete is in flight, so that the acks made by f are batched together.
 func (h *harness) gathered(s *adapter.Source, f func()) {
 	h.t.Helper()
 	h.send("first")
@@ -45,7 +45,7 @@ func (h *harness) gathered(s *adapter.Source, f func()) {
 	wait()
 }
 
-// A batch delete gets status 200 and a failed entry in it.
+// A batch delete can return status 200 even though one of its entries failed.
 // Reported elsewhere: failed entries of a batch delete went unnoticed behind status 200.
 // https://github.com/bbc/sqs-consumer/issues/193
 func TestOnlyTheFailedEntryIsSentAgain(t *testing.T) {
@@ -103,7 +103,7 @@ func TestSendersFaultIsNotSentAgain(t *testing.T) {
 			t.Errorf("sent %d times, want once", got)
 		}
 		remove()
-		if err := s.Ack(t.Context(), m); err != nil { // an ack that failed can be tried again
+		if err := s.Ack(t.Context(), m); err != nil { // A failed ack can be retried.
 			t.Errorf("ack: %v", err)
 		}
 		h.wantLeft(0)
@@ -133,7 +133,7 @@ func TestNothingIsSentForEver(t *testing.T) {
 	}
 }
 
-// A call that fails as a whole is repeated beyond what the SDK does.
+// If an entire batch request fails, the source keeps retrying after the SDK has exhausted its own attempts.
 func TestWholeCallIsRepeated(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
@@ -149,7 +149,7 @@ func TestWholeCallIsRepeated(t *testing.T) {
 	})
 }
 
-// One message in two deliveries, deleted in one batch with eight others.
+// Two deliveries of the same message are deleted in a single batch, along with eight other messages.
 // Reported elsewhere: a repeated message id made AWS reject a whole batch delete.
 // https://github.com/awspring/spring-cloud-aws/pull/1654
 func TestOneMessageTwiceInABatch(t *testing.T) {
@@ -187,7 +187,7 @@ func TestOneMessageTwiceInABatch(t *testing.T) {
 	})
 }
 
-// A failure of one entry is the failure of its message.
+// When a batch entry fails, the error is returned only for the corresponding message.
 func TestFailuresMapBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
@@ -232,7 +232,8 @@ func TestSingleAckWaitsForNothing(t *testing.T) {
 	})
 }
 
-// While a batch is under way the next gathers until it is full, the first one returns, or its time is over.
+// While one batch is in flight, the next one accumulates entries until it is full, the first batch completes, or the
+// maximum wait elapses.
 func TestGathering(t *testing.T) {
 	for _, c := range []struct {
 		name                string
@@ -268,7 +269,8 @@ func TestGathering(t *testing.T) {
 	}
 }
 
-// An extension whose caller gave up is applied late. It must not hide again what was requeued meanwhile.
+// An extension can reach SQS after its caller has timed out. It must not hide a message that was nacked in the
+// meantime.
 func TestLateExtensionDoesNotOvertakeTheNack(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
@@ -344,7 +346,8 @@ func TestExpiredVisibilityIsNotHeld(t *testing.T) {
 		if err := s.Nack(t.Context(), msgs[1], time.Minute); !errors.Is(err, queue.ErrNotHeld) {
 			t.Errorf("nack: got %v, want ErrNotHeld", err)
 		}
-		// Nobody has it yet, and its outcome may be written: the delete is tried.
+		// Ack still attempts the delete, because no other worker has received the message yet and its outcome may
+		// already be stored.
 		if err := s.Ack(t.Context(), msgs[0]); err != nil {
 			t.Errorf("ack: %v", err)
 		}
@@ -365,7 +368,8 @@ func TestMessageOfAnotherSourceIsRejected(t *testing.T) {
 	})
 }
 
-// A server that rejects a whole batch for one handle's sake must not make the others seem lost.
+// If a server rejects a whole batch because of one invalid receipt handle, the other messages must not be reported as
+// no longer held.
 func TestRejectedBatchIsSentSingly(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})

@@ -23,7 +23,7 @@ type snsResult struct {
 	Topic string `xml:"CreateTopicResult>TopicArn"`
 }
 
-// sns calls the SNS of the server, which the SQS endpoint serves too, in its query protocol.
+// sns calls an SNS action using the query protocol. The test server serves SNS on the same endpoint as SQS.
 // https://docs.aws.amazon.com/sns/latest/api/CommonParameters.html
 func sns(t *testing.T, action string, fields url.Values) (result snsResult) {
 	t.Helper()
@@ -35,7 +35,7 @@ func sns(t *testing.T, action string, fields url.Values) (result snsResult) {
 		t.Fatal(err)
 	}
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	// By this the server finds the service; the signature is not looked at.
+	// The server uses this header to route the request to SNS, but does not verify the signature.
 	req.Header.Set("Authorization",
 		"AWS4-HMAC-SHA256 Credential=test/20260101/us-east-1/sns/aws4_request, SignedHeaders=host, Signature=none")
 	resp, err := http.DefaultClient.Do(req)
@@ -53,7 +53,7 @@ func sns(t *testing.T, action string, fields url.Values) (result snsResult) {
 	return result
 }
 
-// subscribe gives the harness's queue what a topic publishes.
+// subscribe subscribes the harness's queue to topic.
 func (h *harness) subscribe(topic string, raw bool) {
 	h.t.Helper()
 	sns(h.t, "Subscribe", url.Values{
@@ -84,7 +84,8 @@ func attributesOf(m *queue.Message) string {
 	return strings.Join(sorted(all), "\n")
 }
 
-// On a third-party SNS: one publish, delivered raw to one queue and as a notification to another.
+// A third-party SNS server delivers one message raw to one queue and in a notification envelope to another. Both must
+// decode to the same body and attributes.
 func TestServerRawAndNotificationAreTheSame(t *testing.T) {
 	t.Parallel()
 	wrapped, raw := onServer(t), onServer(t)
@@ -92,8 +93,8 @@ func TestServerRawAndNotificationAreTheSame(t *testing.T) {
 	wrapped.subscribe(topic, false)
 	raw.subscribe(topic, true)
 	const body = "{\"amount\": 42.50, \"note\": \"ключ <&> \\u00e9 \\\"quoted\\\"\"}\n"
-	// No binary attribute: in ministack's notification its value is empty, and moto cannot deliver one raw. Both keep
-	// the rest.
+	// Binary attributes are not tested, because ministack leaves their value empty in a notification and moto cannot
+	// deliver them raw. Both servers preserve the other types.
 	sent := values{queue.DefaultKeyAttribute: value("String", "key-1"), "Count": value("Number", "7")}
 	before := time.Now().Add(-5 * time.Second)
 	publish(t, topic, body, sent)
@@ -114,7 +115,7 @@ func TestServerRawAndNotificationAreTheSame(t *testing.T) {
 	}
 }
 
-// With envelopes off the message has no key, and a hint.
+// If Config.Envelope is not set, an SNS notification has no key, and its Hint suggests using sqs.SNS.
 func TestServerEnvelopesOff(t *testing.T) {
 	t.Parallel()
 	h := onServer(t)

@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// listen serves one queue on a socket.
+// listen starts a fake SQS server on a local port and creates one queue on it.
 func listen(t *testing.T) (endpoint, queue string) {
 	t.Helper()
 	l, err := awstest.New().Listen("127.0.0.1:0")
@@ -53,7 +53,8 @@ func TestQueueNeedsCredentials(t *testing.T) {
 	wantError(t, err, true, "work", "no credentials", "AWS_PROFILE", "AWS_ACCESS_KEY_ID=test")
 }
 
-// Where no EC2 instance is, the request for its role takes seconds; beside a local server nobody is on one.
+// Outside EC2, a request to the instance metadata service takes seconds to fail, so it is skipped when the endpoint is
+// a local server.
 func TestQueueAsksNoMetadataServiceBesideALocalServer(t *testing.T) {
 	endpoint, queue := listen(t)
 	var asked atomic.Int32
@@ -113,7 +114,7 @@ func TestQueueTakesTheRegionOfTheURL(t *testing.T) {
 	keys["AWS_REGION"] = "eu-central-1"
 	basetest.SetIsolatedAWSEnv(t, keys)
 	err = adapter.Queue(url).Check(t.Context())
-	// What is set counts, and a server that is not AWS has no regions in its URLs.
+	// AWS_REGION takes precedence. The mismatch with the URL's region is not an error, because the endpoint is not AWS.
 	wantError(t, err, true, "in region eu-central-1")
 }
 
@@ -143,7 +144,7 @@ func TestQueueWithSettings(t *testing.T) {
 	wantError(t, err, true, "VisibilityTimeout is 1s")
 }
 
-// A worker that is told to stop while it starts has no configuration error.
+// Shutting down a worker during startup must not be reported as a configuration error.
 func TestQueueThatIsCanceledDoesNotBlameTheCredentials(t *testing.T) {
 	t.Setenv("AWS_ACCESS_KEY_ID", "test")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
@@ -158,7 +159,8 @@ func TestQueueThatIsCanceledDoesNotBlameTheCredentials(t *testing.T) {
 	}
 }
 
-// A consumer takes the reconcile group of its records from the capabilities, before anything has read the environment.
+// A consumer derives the reconcile group for its records from Describe, which it calls before the source has loaded the
+// AWS configuration.
 func TestQueueKnowsItsCapabilitiesBeforeItIsUsed(t *testing.T) {
 	basetest.SetIsolatedAWSEnv(t, nil)
 	for url, want := range map[string]string{
@@ -189,7 +191,7 @@ func TestQueueReceivesWithoutACheck(t *testing.T) {
 	})
 	const body = `{"Type":"Notification","MessageId":"1","TopicArn":"arn:aws:sns:us-east-1:1:t","Message":"inner",` +
 		`"Timestamp":"2026-01-31T12:00:00.000Z"}`
-	cfg := adapter.Config{VisibilityTimeout: time.Hour} // The source has no need to ask the queue for its settings.
+	cfg := adapter.Config{VisibilityTimeout: time.Hour} // avoids fetching the queue's attributes
 	for _, options := range [][]adapter.Option{{adapter.SNS, cfg}, {cfg, adapter.SNS}} {
 		in := &sqs.SendMessageInput{QueueUrl: &url, MessageBody: aws.String(body)}
 		if _, err := client.SendMessage(t.Context(), in); err != nil {
@@ -206,8 +208,8 @@ func TestQueueReceivesWithoutACheck(t *testing.T) {
 	}
 }
 
-// Records store the name, and only a worker with the same name asks about them. So the name must tell two accounts
-// apart, and must survive a move to a VPC or FIPS endpoint.
+// Each record stores the source's name, and only workers with the same source name reconcile it. The name must
+// therefore differ between accounts, but stay the same after a switch to a VPC or FIPS endpoint.
 func TestSourceNameDiffersByAccountAndRegionButNotByEndpoint(t *testing.T) {
 	t.Parallel()
 	name := func(url string) string { return adapter.Queue(url).Describe().Name }

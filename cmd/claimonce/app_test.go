@@ -15,13 +15,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Whoever makes a mistake at night is told what to do instead, and nothing happens.
+// An invalid command explains what to do instead and leaves the records unchanged.
 func TestMistakesAreExplained(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		h.leave("lost", true, errReset)
 		h.leave("done", true, nil)
 		h.leave("declined", true, errDeclined)
-		h.input = `{"id":"re_91"` // a result that was cut off
+		h.input = `{"id":"re_91"` // truncated JSON for --result
 		for _, c := range []struct {
 			line string
 			code int
@@ -78,7 +78,7 @@ func TestMistakesAreExplained(t *testing.T) {
 	})
 }
 
-// Without an audit trail, no decision is made.
+// A decision is refused if it cannot be written to an audit trail.
 func TestNoDecisionWithoutATrail(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		h.leave("lost", true, errReset)
@@ -99,7 +99,7 @@ func TestNoDecisionWithoutATrail(t *testing.T) {
 	})
 }
 
-// Keys are offered to the shell: those that need attention.
+// Shell completion suggests the keys of operations that need attention, as well as flag values.
 func TestShellCompletesKeys(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		h.leave("lost", true, errReset)

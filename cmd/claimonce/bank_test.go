@@ -21,18 +21,18 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A bank is a shop whose worker pays each refund in one Call. It books every request, even under a key that it knows,
-// so only the records prevent a second payment.
+// A bank is a fixture with a fake payment provider and a worker that pays each refund in a single consumer.Call. The
+// provider does not deduplicate by key, so only claimonce's records prevent a double payment.
 type bank struct {
 	*shop
 
 	recovery  dedupe.Recovery
-	responses []error  // for the next requests; the last one repeats
-	paid      []int    // in cents
+	responses []error  // responses to upcoming requests; the last one repeats
+	paid      []int    // the amount of each payment, in cents
 	keys      []string // the downstream key of each payment
 }
 
-// withBank sets the operation and the tenant for all commands.
+// withBank runs f with a new bank fixture, in which commands use the operation "refund" and the tenant "acme".
 func withBank(t *testing.T, f func(t *testing.T, b *bank)) {
 	t.Helper()
 	onCall(t, func(t *testing.T, h *harness) {
@@ -70,7 +70,8 @@ func (b *bank) enqueue(id string, cents int) {
 	b.put(b.queue, strconv.Itoa(cents), queue.DefaultKeyAttribute, id)
 }
 
-// drain runs the worker until the queue is empty. The bank gives these responses, or pays if there are none.
+// drain runs the worker until the queue is empty. The bank returns the given responses in order; if there are none,
+// every payment succeeds.
 func (b *bank) drain(responses ...error) {
 	b.t.Helper()
 	b.responses = responses
@@ -83,7 +84,8 @@ func (b *bank) order(id string, cents int, responses ...error) {
 	b.drain(responses...)
 }
 
-// redriveAll sends back every dead letter that any flag can send back, and lets the bank pay.
+// redriveAll redrives every eligible dead letter, including invalid ones, and then drains the queue with all payments
+// succeeding.
 func (b *bank) redriveAll(wantCode int) string {
 	b.t.Helper()
 	out := b.does("redrive --queue refunds --invalid --yes", wantCode)
@@ -91,7 +93,7 @@ func (b *bank) redriveAll(wantCode int) string {
 	return out
 }
 
-// lose does what a restore does to a young record.
+// lose deletes a record, to simulate restoring a backup that was taken before the record existed.
 func (b *bank) lose(id string) {
 	_, err := dynamodb.NewFromConfig(b.aws()).DeleteItem(b.t.Context(), &dynamodb.DeleteItemInput{
 		TableName: new("claimonce"),
@@ -100,7 +102,7 @@ func (b *bank) lose(id string) {
 	basetest.Must(b.t, err)
 }
 
-// wantPaid takes the amounts in ascending order.
+// wantPaid checks that the bank paid exactly the given amounts, which must be listed in ascending order.
 func (b *bank) wantPaid(want ...int) {
 	b.t.Helper()
 	if got := slices.Sorted(slices.Values(b.paid)); !slices.Equal(got, want) {
@@ -108,7 +110,7 @@ func (b *bank) wantPaid(want ...int) {
 	}
 }
 
-// wantStatus checks what the customer's page is told.
+// wantStatus checks the state reported by dedupe.StatusOf, which is what a customer-facing page would show.
 func (b *bank) wantStatus(id string, want dedupe.State) {
 	b.t.Helper()
 	status, err := dedupe.StatusOf[string](b.t.Context(), b.dedupeClient(dedupe.Config{}), keyOf(id))
@@ -116,14 +118,14 @@ func (b *bank) wantStatus(id string, want dedupe.State) {
 	basetest.WantEqual(b.t, "the state of "+id, status.State, want)
 }
 
-// linesFile writes a file that is dated in fake time, and returns its path.
+// linesFile writes lines to a file, sets its modification time from the fake clock, and returns its path.
 func (h *harness) linesFile(name string, lines ...string) string {
 	path := h.file(name, strings.Join(lines, "\n")+"\n")
 	basetest.Must(h.t, os.Chtimes(path, time.Now(), time.Now()))
 	return path
 }
 
-// listTime waits a minute, as the runbook says, and returns the value for --as-of.
+// listTime waits one minute, as the runbook instructs, and returns the current time formatted for --as-of.
 func listTime() string {
 	time.Sleep(time.Minute)
 	return time.Now().UTC().Format(time.RFC3339)

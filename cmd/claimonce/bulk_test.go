@@ -12,13 +12,14 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// listFlags makes a list now, and returns the flags of a decision about it.
+// listFlags writes ids to a key file and returns the flags for a bulk decision on those keys.
 func (h *harness) listFlags(state string, ids ...string) string {
 	asOf := listTime()
 	return " --keys " + h.linesFile("keys.txt", ids...) + " --state " + state + " --as-of " + asOf + " --reason listed"
 }
 
-// The retry leaves the record in the same state as before, so only --as-of tells the two apart.
+// The retry leaves the record in the same state as before, so only --as-of reveals that the operation ran again after
+// the list was created.
 func TestASecondRunOfAListRetriesNothingThatHasRunSince(t *testing.T) {
 	for _, c := range []struct {
 		state         string
@@ -77,7 +78,7 @@ func TestABadListOrFlagChangesNothing(t *testing.T) {
 		basetest.Must(t, os.Chtimes(future, tomorrow, tomorrow))
 		before := b.standing()
 		for _, c := range []struct {
-			flags, says string // A repeated flag replaces the first.
+			flags, says string // If a flag is given twice, the last value wins.
 			code        int
 		}{
 			{"--keys=", "--keys is empty", exitUsage},
@@ -125,7 +126,8 @@ func TestALongRunShowsProgressAndContinuesAfterAnInterrupt(t *testing.T) {
 	})
 }
 
-// A slowYes is an operator who confirms after something else has happened.
+// A slowYes is a fake stdin that calls the function and then answers "yes". It simulates a change that happens while
+// the operator is at the confirmation prompt.
 type slowYes func()
 
 func (meanwhile slowYes) Read(p []byte) (int, error) {

@@ -20,7 +20,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// Without those flags, a pasted command would read or even create another table, and report success.
+// If a suggested command omitted the table or queue flags, pasting it would read, or even create, the wrong table and
+// still report success.
 func TestPrintedCommandsKeepTheFlagsThatChoseTheTableAndTheQueue(t *testing.T) {
 	t.Run("a worker's start", func(t *testing.T) {
 		onCall(t, func(t *testing.T, h *harness) {
@@ -36,12 +37,14 @@ func TestPrintedCommandsKeepTheFlagsThatChoseTheTableAndTheQueue(t *testing.T) {
 	})
 	t.Run("the command line", func(t *testing.T) { onCall(t, checkCommandsInOutput) })
 
-	// No run reaches every message, so this finds the commands that are spelled out instead of built with the flags.
+	// The subtests above cannot trigger every message, so scan the source for commands that are hard-coded instead of
+	// being built from the current flags.
 	t.Run("fixed texts", func(t *testing.T) {
 		basetest.SkipIfShort(t)
 		for file, text := range fixedTexts(t) {
 			for _, command := range printedCommands(text) {
-				// The PostgreSQL store has only a pool, and a URL could reveal a password.
+				// The PostgreSQL store prints a placeholder, because it is given only a connection pool and the real
+				// URL could contain a password.
 				if !strings.Contains(command, "--postgres URL") {
 					t.Errorf("%s: got the fixed command %q, want one that is built with its table", file, command)
 				}
@@ -93,8 +96,8 @@ func wantCommandsWith(t *testing.T, text, flags string) {
 	}
 }
 
-// printedCommands returns each command with the rest of its line. It leaves out a request for help, and the mere name
-// of a command that cannot run without arguments.
+// printedCommands returns each claimonce command in text, up to the end of its line. It ignores --help invocations and
+// bare mentions of commands that require arguments.
 func printedCommands(text string) (commands []string) {
 	command := regexp.MustCompile(`^((table|list|purge|console|decisions)\b|` +
 		`(inspect|resolve|allow-retry|terminate|redrive|dead-letters|doctor|import|export|compare|send)\b.* -)`)
@@ -107,7 +110,8 @@ func printedCommands(text string) (commands []string) {
 	return commands
 }
 
-// fixedTexts returns the console's pages, and the string literals of the library and of this program, by file.
+// fixedTexts returns the console's HTML templates and the string literals in the library and the CLI, keyed by file
+// name.
 func fixedTexts(t *testing.T) map[string]string {
 	t.Helper()
 	texts := map[string]string{}

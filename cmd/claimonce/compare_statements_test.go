@@ -9,9 +9,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A statementCase is a statement of the refunds a, b and c, with the ids 70000001 to 70000003. The refund c took two
-// attempts. In text, <a> stands for a downstream key, and <a20> and <a30> for that many of its digits.
-// <a16> has its hyphens too. <charge> is the key of another operation's step, with the id ch_1.
+// A statementCase is a provider statement to compare against three refunds, a, b and c, whose provider IDs are 70000001
+// to 70000003. Refund c took two attempts. In text, <a> expands to the downstream key of refund a, <a20> and <a30> to
+// its first 20 or 30 hex digits, and <a16> to its first 16 digits with the hyphens kept. <charge> expands to the
+// downstream key of a different operation, whose provider ID is ch_1.
 type statementCase struct {
 	name, text, flags string
 	code              int

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// refund runs a refund whose step returns id and err, and gives the downstream key.
+// refund runs a refund operation whose only step returns id and err. It returns that step's downstream key.
 func (h *harness) refund(order, id string, err error) (stepKey string) {
 	return h.runStep("refund", order, id, err)
 }
@@ -201,7 +201,8 @@ func TestCompareCountsTheStepsThatAreTooRecentToCheck(t *testing.T) {
 	})
 }
 
-// As a --step, the release would make each paid key look partially paid. Left out, it would hide that a hold is gone.
+// The release step must be passed as --compensation. Passing it as --step would make every paid key look partially
+// paid, and omitting it would hide the fact that a hold was released.
 func TestCompareTellsACompensatedKeyFromAPartiallyPaidOne(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		h.input = "reference,id,status\n"

@@ -22,7 +22,8 @@ import (
 
 func keyOf(id string) dedupe.Key { return dedupe.Key{Tenant: "acme", Operation: "refund", ID: id} }
 
-// leave runs an operation that ends with an error, after it began a charge if it is to be unknown.
+// leave creates or updates a record by running a handler that returns the given error, which may be nil. If begin is
+// true, the error comes from a "charge" step, so an unclassified error leaves the outcome unknown.
 func (h *harness) leave(id string, begin bool, fails error) {
 	h.t.Helper()
 	_, err := dedupetest.Do(h.t.Context(), h.dedupeClient(dedupe.Config{}), keyOf(id), []byte("1"),
@@ -40,7 +41,8 @@ func (h *harness) leave(id string, begin bool, fails error) {
 
 var errReset = errors.New("connection reset\x1b[2J")
 
-// The story of a night: an unknown outcome is found, understood and resolved, and the list is empty again.
+// This test follows an on-call operator who lists, inspects and resolves operations with unknown outcomes until none
+// need attention.
 func TestAnUnknownOutcomeIsFoundUnderstoodAndResolved(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		h.leave("order-17", true, errReset)
@@ -56,11 +58,11 @@ func TestAnUnknownOutcomeIsFoundUnderstoodAndResolved(t *testing.T) {
 		h.does(paid+" --yes", 0)
 		h.does("list", 0)
 		h.does("inspect 4:acme6:refundorder-17", 0)
-		h.leave("order-17", true, nil) // its message comes again
+		h.leave("order-17", true, nil) // Simulate a redelivery.
 		h.wantState(keyOf("order-17"), store.StateCompleted)
 		h.does("allow-retry order-18 -o refund -t acme --reason not~in~its~list --yes", 0)
 		h.wantState(keyOf("order-18"), store.StateRetryable)
-		h.leave("order-18", true, nil) // its message comes again
+		h.leave("order-18", true, nil) // Simulate a redelivery.
 		h.does("list", 0)
 		h.does("inspect 4:acme6:refundorder-18", 0)
 		h.golden("night")
@@ -88,7 +90,7 @@ func TestDecisionsAskOnATerminal(t *testing.T) {
 	})
 }
 
-// silence is a terminal at which nobody types.
+// silence is a fake stdin that blocks until its channel is closed, like a terminal waiting for input.
 type silence struct{ over <-chan struct{} }
 
 func (s silence) Read([]byte) (int, error) {
@@ -96,7 +98,7 @@ func (s silence) Read([]byte) (int, error) {
 	return 0, io.EOF
 }
 
-// Interrupted at the prompt, it ends and has done nothing.
+// A command that is interrupted at the confirmation prompt exits without changing anything.
 func TestAPromptCanBeInterrupted(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		h.leave("k", true, errReset)
@@ -135,7 +137,8 @@ func TestResolveCorrectsAStoredResult(t *testing.T) {
 	})
 }
 
-// The story of a payout: its hold has finished, its transfer is in doubt, and an operator finds that transfer.
+// A payout's reserve step has completed, but the outcome of its transfer step is unknown. An operator finds the
+// transfer at the provider and resolves that step.
 func TestAnOperatorCompletesTheInterruptedStep(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		h.does("table create --audit-table trail", 0)
@@ -172,7 +175,8 @@ func TestAnOperatorCompletesTheInterruptedStep(t *testing.T) {
 	})
 }
 
-// The customer may have ordered again, so no redrive of all failed letters may pay this one too.
+// After a handler gives up, the customer may have placed a new order, so a bulk redrive must not pay the original one
+// as well.
 func TestGivenUpOperationRunsAgainOnlyByItsOwnDecision(t *testing.T) {
 	onCall(t, func(_ *testing.T, h *harness) {
 		const redrive = "redrive -o refund --queue refunds --yes"
@@ -198,7 +202,8 @@ func TestGivenUpOperationRunsAgainOnlyByItsOwnDecision(t *testing.T) {
 	})
 }
 
-// The story of a renamed queue: an unknown refund names the old source, and each remedy of the advice resolves it.
+// After a queue is renamed, a refund with an unknown outcome still belongs to the old queue's reconcile group. Each
+// remedy that the CLI suggests must resolve it.
 func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 	basetest.SkipIfShort(t)
 	const old = "the queue old-refunds"
@@ -231,7 +236,7 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 					return "", errReset
 				}
 				find := func(context.Context, reconcile.Query) (string, bool, error) { return "re_1", true, nil }
-				recovery := dedupetest.RecoveryWithoutLookups() // The old worker is shut down before it asks.
+				recovery := dedupetest.RecoveryWithoutLookups() // The old worker exits before any lookup.
 				s.change = func(c *consumer.Config) {
 					c.Handler, c.Recovery, c.Dedupe.ReconcileGroup = consumer.Call(pay), recovery, source
 				}
@@ -239,7 +244,7 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 				s.work(10 * time.Minute)
 				basetest.WantEqual(t, "dead letters", s.dead(), 1)
 
-				source = "" // The new worker takes its queue's name.
+				source = "" // The new worker's reconcile group defaults to its queue's name.
 				recovery = reconcile.Lookup(time.Minute, find)
 				s.work(10 * time.Minute)
 				s.wantState(keyOf("order-1"), store.StateUnknown)
@@ -282,7 +287,8 @@ func TestALongLoopIsFinishedWithThePrintedCommand(t *testing.T) {
 	})
 }
 
-// longLoop makes the shop's handler a loop with the most rounds and the longest names. Its last round ends with *last.
+// longLoop installs a handler that runs the maximum number of steps, each with the longest allowed name. The final step
+// returns *last.
 func (s *shop) longLoop(last *error) {
 	handle := func(ctx context.Context, op *dedupe.Operation, _ any) (id string, err error) {
 		for i := 0; i < rules.MaxSteps && err == nil; i++ {

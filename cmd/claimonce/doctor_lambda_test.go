@@ -12,7 +12,8 @@ import (
 	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
 )
 
-// fakeLambda responses the only two calls that the Terraform module allows an operator. Its mappings are on page two.
+// fakeLambda serves the only two Lambda API calls that the Terraform module allows an operator to make. It returns the
+// event source mappings on the second page to exercise pagination.
 func fakeLambda(timeout int, mappings string) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /2015-03-31/functions/refunds/configuration", func(w http.ResponseWriter, _ *http.Request) {

@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// findings are what the doctor says, as a script gets it.
+// findings parses the output of doctor --json.
 func findings(t *testing.T, out string) (all []doctor.Finding) {
 	t.Helper()
 	for line := range strings.Lines(out) {
@@ -22,7 +22,8 @@ func findings(t *testing.T, out string) (all []doctor.Finding) {
 	return all
 }
 
-// Each permission is taken away alone, and is the only thing that is told: as wrong if every worker needs it.
+// Each case denies one permission and expects exactly one finding, which is an error if every worker needs that
+// permission.
 func TestDoctorFindsEachMissingPermission(t *testing.T) {
 	const asWorker = "--as-worker"
 	for _, c := range []struct {
@@ -63,7 +64,7 @@ func TestDoctorFindsEachMissingPermission(t *testing.T) {
 	}
 }
 
-// The permission checks leave queues and table unchanged.
+// The permission checks must not modify the queues or the table.
 func TestDoctorChangesNothing(t *testing.T) {
 	for _, suffix := range []string{"", ".fifo"} {
 		onCall(t, func(t *testing.T, h *harness) {
@@ -86,7 +87,7 @@ func TestDoctorChangesNothing(t *testing.T) {
 	}
 }
 
-// standing is all that the servers hold.
+// standing returns the contents of the table and the given queues as JSON, for before-and-after comparisons.
 func (h *harness) standing(queues ...string) string {
 	h.t.Helper()
 	all := []any{h.server.Items("claimonce")}

@@ -9,7 +9,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// In these incidents, the operation is on no list. So the log must have all that the runbook needs.
+// In these incidents the list command does not show the operation, so the worker's log must contain everything that the
+// runbook needs.
 
 func theLogNamesANewerVersion(d *drill) {
 	d.meets(nil)
@@ -23,7 +24,8 @@ func theLogNamesErrorAndTenant(d *drill) {
 	d.findsInLog("handler failed", "403 forbidden", "tenant=acme")
 }
 
-// The worker loses its lease during a payment. An operator allows a retry, and another worker pays too.
+// A worker stalls and loses its lease during a payment. An operator allows a retry, so another worker pays a second
+// time.
 func aStalledWorkerPays(d *drill) {
 	var firstKey string
 	stall := func(_ context.Context, key string) (string, error) {

@@ -24,17 +24,18 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// These are the incidents that the tests in runbooks_test.go play.
+// This file defines the incident scenarios that runbooks_test.go runs.
 
 var (
-	errResponseLost = errors.New("the response was lost") // The provider has paid.
-	errRequestLost  = errors.New("the request was lost")  // It has not paid, but the worker cannot tell.
+	errResponseLost = errors.New("the response was lost") // The provider made the payment.
+	errRequestLost  = errors.New("the request was lost")  // No payment was made, but the worker cannot know that.
 	errNotSent      = dedupe.NotCommitted(errors.New("535 bad password"))
 	errDeclined     = dedupe.Permanent(errors.New("declined"))
 	errForbidden    = dedupe.Unavailable(errors.New("403 forbidden"))
 )
 
-// meets sends the refund, which gets this response until it leaves the queue. The provider then works again.
+// meets sends the refund message and runs the worker until the queue is empty. The provider returns response to every
+// attempt, and goes back to succeeding afterward.
 func (d *drill) meets(response error) {
 	d.t.Helper()
 	d.response = response
@@ -43,7 +44,8 @@ func (d *drill) meets(response error) {
 	d.response = nil
 }
 
-// meetsBriefly is like meets, but leaves the refund in the queue.
+// meetsBriefly sends the refund message and runs the worker briefly while the provider returns response. It does not
+// wait for the queue to empty.
 func (d *drill) meetsBriefly(response error) {
 	d.t.Helper()
 	d.response = response
@@ -63,7 +65,7 @@ func (d *drill) wantNo(out, text string) {
 	}
 }
 
-// claims leaves an operation in progress, as a worker does that dies.
+// claims simulates a crashed worker by claiming an operation and leaving it in progress.
 func (d *drill) claims(id string, cfg dedupe.Config) {
 	client := d.dedupeClient(cfg)
 	dedupetest.ClaimKey(d.t, dedupetest.NewClient(d.t, dedupetest.EngineOf(client).Store(), dedupe.AtMostOnce(), cfg),
@@ -101,14 +103,14 @@ func theRecordIsCorrupt(d *drill) {
 }
 
 func everyMessageFails(d *drill) {
-	d.deploy(func(c *consumer.Config) { c.Dedupe.MaxAttempts = 0 }) // The default lasts for hours.
+	d.deploy(func(c *consumer.Config) { c.Dedupe.MaxAttempts = 0 }) // The default allows hours of retries.
 	d.meetsBriefly(errNotSent)
 	d.sees("list", subject)
 	d.sees("inspect", "535 bad password")
 	d.wantEnd(store.StateCompleted, 1)
 }
 
-// badDeploy dead-letters the refund, because the worker expects another type.
+// badDeploy deploys a handler that expects the wrong body type, so the refund is dead-lettered.
 func (d *drill) badDeploy() {
 	d.deploy(func(c *consumer.Config) { c.Handler = consumer.Job(func(context.Context, bool) error { return nil }) })
 	d.meets(nil)
@@ -122,7 +124,7 @@ func theReasonIsFound(d *drill) {
 
 func theWorkerIsRolledBack(d *drill) {
 	d.badDeploy()
-	d.applies("redrive") // This is too early, and loses nothing.
+	d.applies("redrive") // Redriving before the rollback is harmless: the message is dead-lettered again.
 	d.work(moment)
 	basetest.WantEqual(d.t, "dead letters", d.dead(), 1)
 
@@ -139,7 +141,7 @@ func theProducerSendsAgain(d *drill) {
 	d.send(subject)
 	d.wantEnd(store.StateCompleted, 1)
 
-	// Somebody later lets the handler accept both forms, and redrives the old letter too.
+	// Later, the handler is changed to accept both body formats, and the original dead letter is redriven as well.
 	d.deploy(func(c *consumer.Config) {
 		c.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ any) (string, error) {
 			return d.pay(ctx, op, 1)
@@ -175,7 +177,8 @@ func oneTenantFails(d *drill) {
 	d.wantNo(d.sees("list", "acme", "403"), "globex")
 }
 
-// inDoubt leaves the step's outcome unknown, and finds the operation. Its message is then a dead letter.
+// inDoubt makes the refund's outcome unknown, which dead-letters its message, and checks that list and inspect show the
+// operation.
 func (d *drill) inDoubt(response error) {
 	d.meets(response)
 	d.sees("list$", subject, "unknown")
@@ -227,7 +230,8 @@ func itIsFixed(d *drill) {
 	d.wantEnd(store.StateCompleted, 1)
 }
 
-// decidesList puts the refund into the runbook's file, runs the command for that file, and redrives.
+// decidesList writes the refund's key to the file named in the runbook, runs the bulk command that reads that file, and
+// then redrives the message.
 func (d *drill) decidesList(file string, response error) {
 	d.meets(response)
 	d.own[exampleTime] = listTime()
@@ -287,7 +291,7 @@ func theQueueWasRenamed(d *drill) {
 		d.t.Fatal(err)
 	}
 	d.queue = old
-	// It is shut down before it asks.
+	// The old worker shuts down before it can look up the outcome.
 	d.deploy(func(c *consumer.Config) { c.Recovery = dedupetest.RecoveryWithoutLookups() })
 	d.meets(errResponseLost)
 
@@ -341,8 +345,8 @@ func theIndexIsMissing(d *drill) {
 	d.types("list", 0)
 }
 
-// sendsReceipts deploys a worker that sends a receipt after each refund, to a queue that does not exist yet.
-// The refund becomes a dead letter after patience.
+// sendsReceipts deploys a worker that sends a receipt for each refund to a queue that does not exist yet. The patience
+// argument sets UnknownTimeout, after which the refund message is dead-lettered.
 func (d *drill) sendsReceipts(patience time.Duration) (createQueue func()) {
 	client := awssqs.NewFromConfig(d.aws())
 	receipt := dedupe.OutboxMessage{To: strings.TrimSuffix(d.queue, "refunds") + "receipts", Body: []byte("1")}
@@ -375,7 +379,7 @@ func (d *drill) wantReceipts(want int) {
 func theDestinationIsMissing(d *drill) {
 	createQueue := d.sendsReceipts(24 * time.Hour)
 	d.meetsBriefly(nil)
-	time.Sleep(12 * time.Minute) // The alert fires now.
+	time.Sleep(12 * time.Minute) // Wait until the alert would fire.
 	d.findsInLog("outbox messages could not be sent", "receipts", " in=", keyOf(subject).Hash())
 	d.wantSays("inspect "+keyOf(subject).StoreID(), "completed, messages not sent")
 	d.wantSays("list", "nothing found")
@@ -398,7 +402,7 @@ func theMessagesAreSentByHand(d *drill) {
 	sending := d.change
 	d.change = func(c *consumer.Config) {
 		sending(c)
-		c.Reconciler.ScanInterval = time.Minute // Only a scan lists the operation.
+		c.Reconciler.ScanInterval = time.Minute // The operation is listed only after a reconciler scan.
 	}
 	d.work(4 * time.Minute)
 	d.change = sending
@@ -413,7 +417,7 @@ func theMessagesAreSentByHand(d *drill) {
 	d.wantReceipts(0)
 }
 
-// The operation has ended, so it is not listed, and the log gives only its hash.
+// A completed operation does not appear in the list, so the operator has only the key hash from the log.
 func theDownstreamKeyIsFound(d *drill) {
 	d.meets(nil)
 	d.sees("inspect", subject, d.providerKey)
@@ -433,7 +437,8 @@ func aStubsOperationIsChecked(d *drill) {
 	d.sees("inspect", "completed")
 }
 
-// onlyTheOldClaimIsListed checks a list of operations that have been in progress for longer than age.
+// onlyTheOldClaimIsListed creates two claims and checks that the runbook's list command shows only the one that is
+// older than age.
 func (d *drill) onlyTheOldClaimIsListed(state string, age time.Duration, cfg dedupe.Config) {
 	d.claims(subject, cfg)
 	time.Sleep(2 * time.Minute)
@@ -442,7 +447,7 @@ func (d *drill) onlyTheOldClaimIsListed(state string, age time.Duration, cfg ded
 	d.wantNo(d.sees("--state "+state, subject), "order-young")
 }
 
-// The long lease stands in for the renewals of a hung handler.
+// The long lease simulates a worker that keeps renewing the lease while its handler hangs.
 func aHandlerHangs(d *drill) {
 	d.onlyTheOldClaimIsListed("in_progress", time.Hour, dedupe.Config{Lease: 2 * time.Hour})
 }

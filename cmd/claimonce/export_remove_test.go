@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// prefixCodec stands for a codec that the command line does not have.
+// prefixCodec simulates an application's custom codec, which is not available to the CLI.
 type prefixCodec struct{}
 
 func (prefixCodec) Name() string { return "prefix" }
@@ -42,7 +42,7 @@ func (h *harness) keeping(cfg results.Config) *dedupe.Client {
 	return h.dedupeClient(dedupe.Config{Results: storage})
 }
 
-// The file has every result, and only its expired records leave the table.
+// The export includes each record's result, and --remove deletes only records that were exported and have expired.
 func TestExportCopiesBeforeItRemoves(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		big := strings.Repeat("0123456789abcdef", 1000)
@@ -67,7 +67,8 @@ func TestExportCopiesBeforeItRemoves(t *testing.T) {
 	})
 }
 
-// After its export, the key ran again and that record expired too. Nobody has a copy of the second record.
+// If a key runs again after it was exported and the new record also expires, --remove must keep the new record, because
+// it is not in the export file.
 func TestRemovalLeavesARecordThatTheFileLacks(t *testing.T) {
 	basetest.SkipIfShort(t)
 	onCall(t, func(t *testing.T, h *harness) {
@@ -98,7 +99,8 @@ func TestAFailedRemovalKeepsTheFile(t *testing.T) {
 	})
 }
 
-// void leaves a partial record whose keys a reconciler has voided, so it never expires.
+// void creates a partially completed record whose downstream keys were voided by a reconciler. Such a record never
+// expires.
 func (h *harness) void(id string) {
 	t, client := h.t, h.dedupeClient(dedupe.Config{})
 	h.payOut(id, errReset)
@@ -112,7 +114,8 @@ func (h *harness) void(id string) {
 	}
 }
 
-// completeVoided leaves a record that never expires. An operator completes it long after its last claim.
+// completeVoided creates a record with voided keys, which never expires, and has an operator complete it 40 days later
+// with a result of the given size.
 func (h *harness) completeVoided(id string, size int) {
 	t, client := h.t, h.dedupeClient(dedupe.Config{})
 	h.void(id)
@@ -125,7 +128,8 @@ func (h *harness) completeVoided(id string, size int) {
 	}
 }
 
-// A record with voided keys stays for its duplicates. Its result, labels and ids are then only in the file.
+// A record with voided keys must stay in the table to detect duplicates, so --remove only strips its result, labels and
+// provider IDs after exporting them.
 func TestExportStripsWhatNeverExpires(t *testing.T) {
 	for _, size := range []int{10, 5000} {
 		onCall(t, func(t *testing.T, h *harness) {
@@ -155,7 +159,8 @@ func TestExportStripsWhatNeverExpires(t *testing.T) {
 	}
 }
 
-// A line without labels and ids could replace the whole one in an accounting system.
+// If a stripped record were exported again, its line, which lacks labels and provider IDs, could overwrite the complete
+// one in an accounting system.
 func TestAStrippedRecordWithoutAResultIsNotExportedAgain(t *testing.T) {
 	for _, verb := range []string{"resolve --skip-steps", "terminate --verified"} {
 		onCall(t, func(t *testing.T, h *harness) {

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// runScript runs the commands that import has printed.
+// runScript runs each of the follow-up commands printed by import.
 func (h *harness) runScript(script string) {
 	h.t.Helper()
 	for line := range strings.Lines(script) {
@@ -83,7 +83,8 @@ func TestImportAsFailedClosesEachKeyThatIsNotCompleted(t *testing.T) {
 	})
 }
 
-// After a restore, the dead letters are older than the imported records. That is no reason to let them run.
+// After a restore, dead letters are older than the imported records, but that must not make them eligible for a
+// redrive.
 func TestALetterFromBeforeTheImportOfItsFailureStays(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		s := openShop(h)
@@ -162,13 +163,14 @@ func TestImportRejectsAListThatWouldProtectNothing(t *testing.T) {
 	})
 }
 
-// Whoever finds no payment at the time of the import would conclude that there is none, and consent to a second one.
+// The payment happened before the import. An operator who searched only around the import time would find nothing and
+// might approve a second payment.
 func TestTerminateDoesNotDateAPaymentByItsImport(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		h.input = "order-1\n"
 		const key = " order-1 -o refund -t acme --reason mistake --yes"
 		h.does("import -o refund -t acme --reason restored --yes -", exitOK)
-		for range 2 { // In the second round, a retry has been allowed and taken back.
+		for range 2 { // The second iteration runs after a retry was allowed and then revoked.
 			wantTexts(t, h.does("terminate"+key, exitRejected), "the time before the import")
 			h.does("terminate --verified"+key, exitOK)
 			h.does("allow-retry"+key+h.seen("order-1"), exitOK)
@@ -177,7 +179,7 @@ func TestTerminateDoesNotDateAPaymentByItsImport(t *testing.T) {
 	})
 }
 
-// A record cannot know that it comes from a backup.
+// Nothing in a record shows that it was restored from a backup, so the warning is always printed.
 func TestThePreviewOfADecisionThatCanPayAgainWarnsOfARestore(t *testing.T) {
 	onCall(t, func(_ *testing.T, h *harness) {
 		h.leave("unknown", true, errReset)
@@ -190,7 +192,8 @@ func TestThePreviewOfADecisionThatCanPayAgainWarnsOfARestore(t *testing.T) {
 	})
 }
 
-// With a default operation, resolve would take an id for a key too. A customer can choose such a key.
+// When a default operation is set, resolve can interpret its argument as either a record ID or a key. A customer could
+// choose a key that equals another record's ID, and the command printed by import must still work.
 func TestAKeyThatLooksLikeAnIDDoesNotBlockTheClosingCommand(t *testing.T) {
 	onCall(t, func(_ *testing.T, h *harness) {
 		h.leave("unknown", true, errReset)
@@ -203,7 +206,7 @@ func TestAKeyThatLooksLikeAnIDDoesNotBlockTheClosingCommand(t *testing.T) {
 	})
 }
 
-// fullLimit lets no tenant make a key.
+// fullLimit is a TenantLimiter that denies new keys to every tenant.
 type fullLimit struct{ made int }
 
 func (*fullLimit) Available(string) bool { return false }
@@ -266,7 +269,8 @@ func TestImportWritesOnlyInTheActiveRegion(t *testing.T) {
 		}
 		h.env["CLAIMONCE_AUDIT_TABLE"] = "trail"
 		h.does("table create", exitOK)
-		h.arn = "arn:aws:sts::123456789012:assumed-role/operator/ann" // A local server has no fence.
+		// Simulate real AWS, because the active region is not enforced on a local server.
+		h.arn = "arn:aws:sts::123456789012:assumed-role/operator/ann"
 		h.input = "order-1\n"
 		const line = "import -o refund -t acme --reason failover --yes -"
 		if out := h.does(line, exitFailed); !strings.Contains(out, "do not start any workers yet") {
