@@ -54,7 +54,7 @@ func TestServerBatchWithAnEntryThatFails(t *testing.T) {
 	}
 	for i, err := range each(msgs, func(m *queue.Message) error { return s.Extend(t.Context(), m) }) {
 		if i != 4 && err != nil || i == 4 && !errors.Is(err, queue.ErrNotHeld) {
-			t.Errorf("extension %d: got %v, want ErrNotHeld of the deleted message alone", i, err)
+			t.Errorf("extension %d: got %v, want ErrNotHeld only for the deleted message", i, err)
 		}
 	}
 	for i, err := range each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) }) {
@@ -86,7 +86,7 @@ func TestServerBatchWithAMessageThatIsGone(t *testing.T) {
 	}
 	for i, err := range each(msgs, func(m *queue.Message) error { return s.Nack(t.Context(), m, 0) }) {
 		if i != 2 && err != nil || i == 2 && !errors.Is(err, queue.ErrNotHeld) {
-			t.Errorf("nack %d: got %v, want ErrNotHeld of the message that is gone alone", i, err)
+			t.Errorf("nack %d: got %v, want ErrNotHeld only for the deleted message", i, err)
 		}
 	}
 	if left := drain(t, h.client, h.queue); len(left) != 4 {
@@ -98,7 +98,7 @@ func serverClient(t *testing.T) *sqs.Client {
 	t.Helper()
 	endpoint := os.Getenv("CLAIMONCE_SQS_ENDPOINT")
 	if endpoint == "" {
-		t.Fatal("CLAIMONCE_SQS_ENDPOINT is not set: name an SQS server, for example http://127.0.0.1:4566")
+		t.Fatal("CLAIMONCE_SQS_ENDPOINT is not set: point it at an SQS server, for example http://127.0.0.1:4566")
 	}
 	return sqs.New(sqs.Options{
 		Region: "us-east-1", BaseEndpoint: aws.String(endpoint),
@@ -260,14 +260,14 @@ func TestServerDeviations(t *testing.T) {
 			listed := slices.Contains(expected, d.name)
 			switch {
 			case err == nil && listed:
-				t.Errorf("%s keeps this rule now: take it from the list of what it breaks", server)
+				t.Errorf("%s now follows this rule: remove it from the list of known deviations", server)
 			case err == nil:
 			case listed:
-				t.Logf("%s does not do as SQS does, as is known: %v", server, err)
+				t.Logf("%s has a known deviation from SQS: %v", server, err)
 			case known:
-				t.Errorf("%s does not do as SQS does, which is not known of it: %v", server, err)
+				t.Errorf("%s has an unexpected deviation from SQS: %v", server, err)
 			default:
-				t.Skipf("this server does not do as SQS does, so nothing can be learnt from it here: %v", err)
+				t.Skipf("skipping because this unrecognized server deviates from SQS: %v", err)
 			}
 		})
 	}
@@ -324,7 +324,7 @@ func TestServerDeadLetterOfTenAttributes(t *testing.T) {
 	}
 	h.put(h.queue, *dead.Body, dead.MessageAttributes)
 	if m := h.take(s, 1)[0]; !m.SentAt.Equal(first) || m.DecodeErr != nil {
-		t.Errorf("got sent at %v, fault %v of the message that came back, want %v", m.SentAt, m.DecodeErr, first)
+		t.Errorf("after the move back: got SentAt %v, DecodeErr %v, want SentAt %v", m.SentAt, m.DecodeErr, first)
 	}
 }
 

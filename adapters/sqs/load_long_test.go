@@ -50,7 +50,7 @@ func inAnotherProcess(t *testing.T) (endpoint string) {
 	server.Env = append(os.Environ(), serveVariable+"=1")
 	endpoint, err := subprocess.StartInTest(t, server).ReadLine()
 	if err != nil {
-		t.Fatalf("the server does not say where it is: %v", err)
+		t.Fatalf("reading the server's address: %v", err)
 	}
 	return endpoint
 }
@@ -80,12 +80,12 @@ func TestNoBatchIsLost(t *testing.T) {
 			unseen++
 		case 1:
 		default:
-			t.Errorf("message %d was received again before its visibility ended", i)
+			t.Errorf("message %d was received again before its visibility timeout expired", i)
 		}
 	}
 	hidden := hiddenIn(t, client, queue)
 	if unseen > 0 || hidden != "0" {
-		t.Errorf("%d of %d messages were not received, %s are hidden from everybody: they were lost on the way",
+		t.Errorf("%d of %d messages were never received and %s are still in flight: responses were lost",
 			unseen, messages, hidden)
 	}
 }

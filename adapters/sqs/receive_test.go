@@ -31,7 +31,7 @@ func TestVisibility(t *testing.T) {
 		configured time.Duration
 		want       time.Duration
 	}{
-		{"the queue's", 0, 150 * time.Second},
+		{"queue default", 0, 150 * time.Second},
 		{"configured", 60 * time.Second, 60 * time.Second},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -45,14 +45,14 @@ func TestVisibility(t *testing.T) {
 				}
 				for _, call := range h.calls("ReceiveMessage") {
 					if v, ok := call["VisibilityTimeout"]; ok && v != c.want.Seconds() {
-						t.Errorf("asked for visibility %v, want none or %v", v, c.want)
+						t.Errorf("requested visibility timeout %v, want none or %v", v, c.want)
 					}
 				}
 				other := h.open(adapter.Config{VisibilityTimeout: c.configured})
 				before := time.Now()
 				h.take(other, 1)
 				if got := time.Since(before); got != c.want {
-					t.Errorf("a second delivery after %v, want it after %v", got, c.want)
+					t.Errorf("redelivered after %v, want %v", got, c.want)
 				}
 				if err := s.Extend(t.Context(), m); !errors.Is(err, queue.ErrNotHeld) {
 					t.Errorf("got %v, want ErrNotHeld", err)
@@ -88,14 +88,14 @@ func TestLastPoll(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		if got := s.Describe().LastPoll(); !got.IsZero() {
-			t.Errorf("last poll at %v before the first one", got)
+			t.Errorf("LastPoll() = %v before any poll, want the zero time", got)
 		}
 		start := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Second)
 		defer cancel()
 		_, _ = s.Receive(ctx, 10) // The queue is empty.
 		if got := s.Describe().LastPoll().Sub(start); got != 40*time.Second {
-			t.Errorf("last poll after %v, want the second response, after 40 s", got)
+			t.Errorf("last poll after %v, want 40s, the time of the second response", got)
 		}
 	})
 }
@@ -114,7 +114,7 @@ func TestLostResponseIsNotRepeated(t *testing.T) {
 			t.Errorf("the SDK sent %d receives, want 1", got)
 		}
 		if m := h.take(s, 1)[0]; m.ReceiveCount != 2 {
-			t.Errorf("got %d receives, want 2: counts jump", m.ReceiveCount)
+			t.Errorf("got ReceiveCount %d, want 2 because the lost response counts as a receive", m.ReceiveCount)
 		}
 	})
 }
@@ -129,7 +129,7 @@ func TestPollWithoutAResponseEnds(t *testing.T) {
 			t.Errorf("got %v, want an error", err)
 		}
 		if got := time.Since(before); got > 2*time.Minute {
-			t.Errorf("it took %v, want a bound", got)
+			t.Errorf("Receive took %v, want at most 2m", got)
 		}
 		h.send("body")
 		h.take(s, 1)
@@ -146,7 +146,7 @@ func (h *harness) cancelled(s *adapter.Source, limit int) {
 		h.t.Errorf("got %d messages and %v, want context.Canceled", len(msgs), err)
 	}
 	if got := time.Since(before); got != time.Second {
-		h.t.Errorf("receive returned %v after its start, want it at once after the cancellation", got)
+		h.t.Errorf("Receive returned after %v, want it to return as soon as it is canceled", got)
 	}
 }
 
@@ -154,7 +154,7 @@ func (h *harness) wantVisible(receives int) {
 	h.t.Helper()
 	for _, m := range h.left() {
 		if m.InFlight || m.ReceiveCount != receives {
-			h.t.Errorf("message in flight %v, received %d times, want it visible and %d",
+			h.t.Errorf("got InFlight %v and ReceiveCount %d, want false and %d",
 				m.InFlight, m.ReceiveCount, receives)
 		}
 	}
@@ -170,7 +170,7 @@ func TestCanceledPollGivesBack(t *testing.T) {
 		h.wantLeft(3)
 		h.wantVisible(1)
 		if got := h.server.CallCount("ChangeMessageVisibilityBatch"); got != 1 {
-			t.Errorf("%d calls to give back, want one for all", got)
+			t.Errorf("got %d calls to release the messages, want 1", got)
 		}
 	})
 }
@@ -188,7 +188,7 @@ func TestResponseAtTheStop(t *testing.T) {
 			msgs, _ := s.Receive(ctx, 10)
 			synctest.Wait()
 			if held := h.left()[0].InFlight; held != (len(msgs) == 1) {
-				t.Errorf("got %d messages, and hidden is %v", len(msgs), held)
+				t.Errorf("got %d messages and InFlight %v, want either 1 and true or 0 and false", len(msgs), held)
 			}
 		})
 	}
@@ -204,7 +204,7 @@ func TestNextReceiveTakesAPollOver(t *testing.T) {
 			t.Fatalf("got %d messages and %v, want one", len(msgs), err)
 		}
 		if got := h.server.CallCount("ReceiveMessage"); got != 1 {
-			t.Errorf("%d receives, want the one that was under way", got)
+			t.Errorf("got %d ReceiveMessage calls, want only the one that was already in flight", got)
 		}
 		synctest.Wait()
 		inFlight := 0
@@ -214,7 +214,7 @@ func TestNextReceiveTakesAPollOver(t *testing.T) {
 			}
 		}
 		if inFlight != 1 {
-			t.Errorf("%d messages are hidden, want those beyond the limit given back", inFlight)
+			t.Errorf("%d messages are hidden, want 1 because those over the limit should be released", inFlight)
 		}
 	})
 }
@@ -282,7 +282,7 @@ func TestPollsStayWithinTheLimit(t *testing.T) {
 			got += n
 		}
 		if most != 20 {
-			t.Errorf("up to %d messages were asked for at a time, want the two full batches that fit into 25", most)
+			t.Errorf("up to %d messages were requested at a time, want the two full batches that fit into 25", most)
 		}
 	})
 }
@@ -297,7 +297,7 @@ func TestUncollectedMessagesGoBack(t *testing.T) {
 			before := h.hidden()
 			elapse(1)
 			if after := h.hidden(); before != 30 || after != 20 {
-				t.Errorf("%d messages are hidden just before %v and %d then, want 30 and 20", before, kept, after)
+				t.Errorf("%d messages are hidden just before %v and %d afterward, want 30 and 20", before, kept, after)
 			}
 		})
 	}
@@ -370,10 +370,10 @@ func TestFIFOResponseOfAnEarlierPollSaysWhenItWasPolled(t *testing.T) {
 		asked := time.Now()
 		h.receiveTimes(s, 1, 74)
 		if n := s.Describe().Prefetching(); n != 10 {
-			t.Errorf("got %d messages on their way, want 10", n)
+			t.Errorf("got %d messages being prefetched, want 10", n)
 		}
 		if msgs, err := s.Receive(t.Context(), 10); err != nil || !msgs[0].PolledAt.Equal(asked) {
-			t.Errorf("got %+v and %v, want messages that were asked for at %v", msgs, err, asked)
+			t.Errorf("got %+v and %v, want messages that were polled at %v", msgs, err, asked)
 		}
 	})
 }
@@ -415,7 +415,7 @@ func TestCutResponsesAreRetried(t *testing.T) {
 		started := time.Now()
 		m := h.take(s, 1)[0]
 		if waited := time.Since(started); waited >= 30*time.Second || m.ReceiveCount != 1 {
-			t.Errorf("got it after %v at receive %d, want the repeat to bring it", waited, m.ReceiveCount)
+			t.Errorf("got the message after %v with ReceiveCount %d, want it from the retry", waited, m.ReceiveCount)
 		}
 		c.next("ChangeMessageVisibilityBatch")
 		if err := s.Extend(t.Context(), m); err != nil {
@@ -431,7 +431,7 @@ func TestCutResponsesAreRetried(t *testing.T) {
 			t.Errorf("dead letter: %v", err)
 		}
 		if dead := h.deadLetters(); len(dead) != 1 {
-			t.Errorf("got %d dead letters, want one: its repeat has the same deduplication id", len(dead))
+			t.Errorf("got %d dead letters, want 1 because the retry reuses the deduplication ID", len(dead))
 		}
 	})
 }
@@ -444,10 +444,10 @@ func TestCutReceiveOfAStandardQueueIsNotRepeated(t *testing.T) {
 		h.send("body")
 		c.next("ReceiveMessage")
 		if msgs, err := s.Receive(t.Context(), 10); !errors.Is(err, io.ErrUnexpectedEOF) || len(msgs) > 0 {
-			t.Errorf("got %d messages and %v, want the error of the response that broke off", len(msgs), err)
+			t.Errorf("got %d messages and %v, want none and io.ErrUnexpectedEOF", len(msgs), err)
 		}
 		if m := h.take(s, 1)[0]; m.ReceiveCount != 2 {
-			t.Errorf("receive %d, want the second", m.ReceiveCount)
+			t.Errorf("got ReceiveCount %d, want 2", m.ReceiveCount)
 		}
 	})
 }

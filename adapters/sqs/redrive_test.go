@@ -52,7 +52,7 @@ func TestRedriveBringsBackWhatWasSent(t *testing.T) {
 				}
 				again := h.take(s, 1)[0]
 				if !again.SentAt.Equal(m.SentAt) || again.DeadLetterReason != "" {
-					t.Errorf("got %s %q, want it as old as it was, %s, and no dead letter",
+					t.Errorf("got SentAt %s and DeadLetterReason %q, want the original time %s and no reason",
 						again.SentAt, again.DeadLetterReason, m.SentAt)
 				}
 				if again.Identity != d.Identity {
@@ -78,7 +78,7 @@ func TestRedriveBringsBackWhatWasSent(t *testing.T) {
 func TestRedriveOfWhatSQSMovedItselfMakesNothingYounger(t *testing.T) {
 	const day = 24 * time.Hour
 	for name, c := range map[string]struct{ told, counted time.Duration }{
-		"the queue's retention": {4 * day, 4 * day}, "by default": {0, 14 * day},
+		"configured retention": {4 * day, 4 * day}, "default retention": {0, 14 * day},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -109,12 +109,12 @@ func TestRedriveOfWhatSQSMovedItselfMakesNothingYounger(t *testing.T) {
 				got := h.take(s, 1)[0].SentAt
 				if got.After(sent) || moved.Sub(got) > c.counted+time.Minute {
 					t.Errorf(
-						"sent at %s, moved at %s, and back it seems to be from %s, want at most %v before it was moved",
+						"sent at %s, moved at %s, got SentAt %s, want between %v before the move and the send",
 						sent, moved, got, c.counted)
 				}
 				// If the times differed, a redrive preview and the worker would disagree about the message's age.
 				if ahead := deadLetter.SentAt; c.told > 0 && !ahead.Equal(got) {
-					t.Errorf("as a dead letter it seems to be from %s, and back from %s", ahead, got)
+					t.Errorf("SentAt is %s on the dead letter but %s after the redrive", ahead, got)
 				}
 			})
 		})
@@ -141,7 +141,7 @@ func TestRedriveLosesNothingWhenTheDeleteFails(t *testing.T) {
 			t.Error("got no error")
 		}
 		if len(h.left()) != 1 || len(h.server.Messages("work-dead")) != 1 {
-			t.Error("want it in both places")
+			t.Error("want the message in both the queue and the dead-letter queue")
 		}
 	})
 }

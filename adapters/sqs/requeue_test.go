@@ -56,7 +56,7 @@ func TestStopDelaysNoMessageBeyondItsRetention(t *testing.T) {
 		}
 		closed(t, s)
 		if m := h.server.Messages("work")[0]; m.VisibleAt.Sub(m.SentAt) > 54*time.Second {
-			t.Errorf("got a message that is visible at the age of %v, want 54s", m.VisibleAt.Sub(m.SentAt))
+			t.Errorf("the message becomes visible %v after it was sent, want at most 54s", m.VisibleAt.Sub(m.SentAt))
 		}
 	})
 }

@@ -87,7 +87,7 @@ func TestSenderSendsBatchesOfTen(t *testing.T) {
 			sizes = append(sizes, len(entries(c)))
 		}
 		if !slices.Equal(sizes, []int{10, 1, 1}) || len(h.left()) != 11 || len(h.server.Messages("work-dead")) != 1 {
-			t.Errorf("got batches of %v and %d messages, want 10, 1, and 1 of the other queue", sizes, len(h.left()))
+			t.Errorf("got batches of %v and %d messages, want 10, 1, and 1 for the other queue", sizes, len(h.left()))
 		}
 	})
 }
@@ -120,7 +120,7 @@ func TestSenderRepeatsEntriesThatFailed(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := bodies(h.left()); !slices.Equal(got, []string{"body 0", "body 2", "body 1"}) {
-			t.Errorf("got %v, want the failed one alone sent again", got)
+			t.Errorf("got %v, want only the failed entry to be resent", got)
 		}
 	})
 }
@@ -149,12 +149,12 @@ func TestSenderKeepsOrderOfAGroup(t *testing.T) {
 		}
 		remove := h.server.Inject(awstest.FailEntries("SendMessageBatch", true, 0)) // rejects group a's first message
 		if err := h.sender().Send(t.Context(), outboxBatch(all...)); err == nil {
-			t.Error("got no error of what was not sent")
+			t.Error("got no error although some messages were not sent")
 		}
 		remove()
 		// The second call contains only group b's second message, which is at index 0 and is therefore rejected too.
 		if got := bodies(h.inFIFO()); !slices.Equal(got, []string{"body 1"}) {
-			t.Errorf("got %v, want nothing behind what was rejected", got)
+			t.Errorf("got %v, want each group to stop at its rejected message", got)
 		}
 		if err := h.sender().Send(t.Context(), outboxBatch(all...)); err != nil {
 			t.Fatal(err)
@@ -240,21 +240,21 @@ func TestSenderChecksBeforeItSends(t *testing.T) {
 		six[fmt.Sprint("a", i)] = "v"
 	}
 	for name, change := range map[string]func(*dedupe.OutboxMessage){
-		"no URL": func(o *dedupe.OutboxMessage) { o.To = "replies" },
-		"another region": func(o *dedupe.OutboxMessage) {
+		"not a URL": func(o *dedupe.OutboxMessage) { o.To = "replies" },
+		"wrong region": func(o *dedupe.OutboxMessage) {
 			o.To = "https://sqs.us-east-2.amazonaws.com/123456789012/replies"
 		},
 		"no body":           func(o *dedupe.OutboxMessage) { o.Body = nil },
 		"binary body":       func(o *dedupe.OutboxMessage) { o.Body = []byte{0xff} },
 		"control character": func(o *dedupe.OutboxMessage) { o.Body = []byte("\x00") },
-		"no room to spare":  func(o *dedupe.OutboxMessage) { o.Body = []byte(strings.Repeat("x", 1<<20-8<<10)) },
+		"near size limit":   func(o *dedupe.OutboxMessage) { o.Body = []byte(strings.Repeat("x", 1<<20-8<<10)) },
 		"too large":         func(o *dedupe.OutboxMessage) { o.Body = make([]byte, 1<<20) },
-		"too many":          func(o *dedupe.OutboxMessage) { o.Attributes = six },
-		"reserved":          func(o *dedupe.OutboxMessage) { o.Attributes = map[string]string{"idempotency-key": "v"} },
-		"of dead letters":   func(o *dedupe.OutboxMessage) { o.Attributes = map[string]string{"Claimonce-Sent": "v"} },
-		"name of AWS":       func(o *dedupe.OutboxMessage) { o.Attributes = map[string]string{"AWS.x": "v"} },
-		"name with a blank": func(o *dedupe.OutboxMessage) { o.Attributes = map[string]string{"a b": "v"} },
-		"value of no text":  func(o *dedupe.OutboxMessage) { o.Attributes = map[string]string{"a": "\x01"} },
+		"six attributes":    func(o *dedupe.OutboxMessage) { o.Attributes = six },
+		"reserved name":     func(o *dedupe.OutboxMessage) { o.Attributes = map[string]string{"idempotency-key": "v"} },
+		"dead-letter name":  func(o *dedupe.OutboxMessage) { o.Attributes = map[string]string{"Claimonce-Sent": "v"} },
+		"AWS name prefix":   func(o *dedupe.OutboxMessage) { o.Attributes = map[string]string{"AWS.x": "v"} },
+		"space in name":     func(o *dedupe.OutboxMessage) { o.Attributes = map[string]string{"a b": "v"} },
+		"non-text value":    func(o *dedupe.OutboxMessage) { o.Attributes = map[string]string{"a": "\x01"} },
 	} {
 		bad := outboxMessage(h.queue, 1)
 		change(&bad)
@@ -270,7 +270,7 @@ func TestSenderChecksBeforeItSends(t *testing.T) {
 		t.Error(err)
 	}
 	if n := len(h.calls("SendMessageBatch")); n != 0 {
-		t.Errorf("got %d calls, want none before all were checked", n)
+		t.Errorf("got %d calls, want none if any message is invalid", n)
 	}
 }
 
@@ -285,7 +285,7 @@ func TestSenderSaysWhatToDo(t *testing.T) {
 		} {
 			err := h.sender().Send(t.Context(), outboxBatch(o, outboxMessage(h.queue, 1)))
 			if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), want) {
-				t.Errorf("got %v, want ErrMisconfigured that tells of %q", err, want)
+				t.Errorf("got %v, want ErrMisconfigured that mentions %q", err, want)
 			}
 		}
 		h.wantLeft(2) // A failure on one queue does not block messages to another.

@@ -23,7 +23,7 @@ import (
 func wantError(t *testing.T, err error, setup bool, texts ...string) {
 	t.Helper()
 	if err == nil || errors.Is(err, queue.ErrMisconfigured) != setup {
-		t.Errorf("got %v, want an error; that it wraps ErrMisconfigured: %v", err, setup)
+		t.Errorf("got %v, want an error (wrapping ErrMisconfigured: %v)", err, setup)
 		return
 	}
 	for _, want := range texts {
@@ -45,7 +45,7 @@ func TestCheckIsContentWithAGoodQueue(t *testing.T) {
 			t.Error(err)
 		}
 		if got := h.log.String(); got != "" {
-			t.Errorf("it logged %q, want nothing", got)
+			t.Errorf("Check logged %q, want nothing", got)
 		}
 	})
 }
@@ -69,7 +69,7 @@ func TestCheckOfAMissingDeadLetterQueue(t *testing.T) {
 		}
 		h.openChecked()
 		if got := h.log.String(); !strings.Contains(got, "WARN") || !strings.Contains(got, "does not exist") {
-			t.Errorf("got log %q, want a warning of the missing queue", got)
+			t.Errorf("got log %q, want a warning about the missing queue", got)
 		}
 	})
 }
@@ -80,10 +80,10 @@ func TestCheckOfAShortVisibility(t *testing.T) {
 		wantError(t, s.Check(t.Context()), true,
 			"work hides a received message for only 2s", "Config.VisibilityTimeout", "at least 3s")
 		if _, err := s.Receive(t.Context(), 1); !errors.Is(err, queue.ErrMisconfigured) {
-			t.Errorf("got %v of a receive without a check, want the same error", err)
+			t.Errorf("got %v from Receive, want ErrMisconfigured", err)
 		}
 		if err := h.open(adapter.Config{VisibilityTimeout: 30 * time.Second}).Check(t.Context()); err != nil {
-			t.Errorf("got %v although the configuration names a visibility", err)
+			t.Errorf("got %v although Config.VisibilityTimeout is set", err)
 		}
 	})
 }
@@ -103,7 +103,7 @@ func TestCheckWarnsWithoutDeadLetters(t *testing.T) {
 	})
 	withAttributes(t, map[string]string{"RedrivePolicy": ""}, func(t *testing.T, h *harness) {
 		if err := h.open(adapter.Config{DeadLetterURL: h.dead}).Check(t.Context()); err != nil || h.log.String() != "" {
-			t.Errorf("got %v and log %q, want none where the configuration names the dead-letter queue",
+			t.Errorf("got %v and log %q, want neither when Config.DeadLetterURL is set",
 				err, h.log.String())
 		}
 	})
@@ -113,7 +113,7 @@ func TestCheckReadsTheReceiveLimitAgainAfterAMinute(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.setReceiveLimit(3)
 		if got := h.open(adapter.Config{}).Describe().MaxReceives; got != 0 {
-			t.Errorf("got the limit %d before the first check, want none: no delivery may count as the last", got)
+			t.Errorf("got MaxReceives %d before the first Check, want 0 so that no delivery counts as final", got)
 		}
 		s := h.openChecked()
 		h.setReceiveLimit(10)
@@ -181,7 +181,7 @@ func TestCheckTellsWhatAnOperatorMustFix(t *testing.T) {
 				// The failure is not cached, so the next Check succeeds.
 				remove()
 				if err := s.Check(t.Context()); err != nil {
-					t.Errorf("got %v after it was fixed", err)
+					t.Errorf("got %v after the fault was removed", err)
 				}
 			})
 		})
@@ -203,7 +203,7 @@ func TestTheQueueIsAskedOnce(t *testing.T) {
 		}
 		h.take(s, 1)
 		if got := h.server.CallCount("GetQueueAttributes"); got != 2 {
-			t.Errorf("got %d calls, want one of the queue and one of its dead-letter queue", got)
+			t.Errorf("got %d calls, want one for the queue and one for its dead-letter queue", got)
 		}
 	})
 }
@@ -217,7 +217,7 @@ func TestACallWithoutAResponseEnds(t *testing.T) {
 		_, err := s.Receive(t.Context(), 1)
 		wantError(t, err, false, "work")
 		if got := time.Since(before); got > time.Minute {
-			t.Errorf("it took %v, want it bounded", got)
+			t.Errorf("Receive took %v, want at most 1m", got)
 		}
 	})
 }
@@ -262,7 +262,7 @@ func TestADeadLetterQueueThatMayNotBeRead(t *testing.T) {
 			t.Errorf("got %v, %v, want 14 days", got, err)
 		}
 		if got := h.log.String(); !strings.Contains(got, "WARN") || !strings.Contains(got, "sqs:GetQueueAttributes") {
-			t.Errorf("got log %q, want a warning that says what to allow", got)
+			t.Errorf("got log %q, want a warning that names the missing permission", got)
 		}
 	})
 }
@@ -306,10 +306,10 @@ func TestAServerThatSaysLittle(t *testing.T) {
 			t.Error(err)
 		}
 		if got, err := s.Describe().MaxRedeliveryAge(t.Context()); err != nil || got != 14*24*time.Hour {
-			t.Errorf("got %v, %v, want the longest retention that SQS has", got, err)
+			t.Errorf("got %v, %v, want the maximum SQS retention period", got, err)
 		}
 		if got := s.Describe().VisibilityTimeout; got != 30*time.Second {
-			t.Errorf("got %v, want the 30 s that SQS gives a queue", got)
+			t.Errorf("got %v, want the SQS default of 30s", got)
 		}
 	})
 }
@@ -328,7 +328,7 @@ func TestARedrivePolicyThatCannotBeRead(t *testing.T) {
 			wantError(t, h.open(adapter.Config{}).Check(t.Context()),
 				true, "redrive policy of work", "set Config.DeadLetterURL")
 			if err := h.open(adapter.Config{DeadLetterURL: h.dead}).Check(t.Context()); err != nil {
-				t.Errorf("got %v although the configuration names the dead-letter queue", err)
+				t.Errorf("got %v although Config.DeadLetterURL is set", err)
 			}
 		})
 	}

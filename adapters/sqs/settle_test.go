@@ -70,22 +70,22 @@ func TestOnlyTheFailedEntryIsSentAgain(t *testing.T) {
 				t.Errorf("acks: %v", err)
 			}
 			if time.Since(before) < 100*time.Millisecond {
-				t.Error("the entry was sent again without a back-off")
+				t.Error("the entry was retried without a backoff")
 			}
 		})
 		calls := h.calls("DeleteMessageBatch")
 		if len(calls) != 3 || len(entries(calls[0])) != 10 ||
 			len(entries(calls[1])) != 1 || len(entries(calls[2])) != 1 {
-			t.Fatalf("got calls %v, want ten entries, then the third alone, twice", calls)
+			t.Fatalf("got calls %v, want ten entries, then two retries of only the failed entry", calls)
 		}
 		third := handle(entries(calls[0])[3])
 		if handle(entries(calls[1])[0]) != third || handle(entries(calls[2])[0]) != third {
-			t.Error("another entry than the one that failed was sent again")
+			t.Error("the retried entry is not the one that failed")
 		}
 		h.wantLeft(0)
 		log := h.log.String()
 		if !strings.Contains(log, "InternalError") || strings.Contains(log, "secret") || strings.Contains(log, third) {
-			t.Errorf("log %q, want the failure's code without payload and handle", log)
+			t.Errorf("got log %q, want the error code but no payload or receipt handle", log)
 		}
 	})
 }
@@ -124,10 +124,10 @@ func TestNothingIsSentForEver(t *testing.T) {
 			h.server.Inject(f)
 			before := time.Now()
 			if err := s.Ack(t.Context(), m); err == nil || errors.Is(err, queue.ErrNotHeld) {
-				t.Errorf("got %v, want an error that says nothing of the hold", err)
+				t.Errorf("got %v, want an error other than ErrNotHeld", err)
 			}
 			if got := time.Since(before); got > time.Minute {
-				t.Errorf("it took %v, want a bound", got)
+				t.Errorf("Ack took %v, want at most 1m", got)
 			}
 		})
 	}
@@ -208,7 +208,7 @@ func TestFailuresMapBack(t *testing.T) {
 				left = append(left, m.ID)
 			}
 			if len(failed) != 2 || !slices.Equal(sorted(failed), sorted(left)) {
-				t.Errorf("acks of %v failed, %v are left", failed, left)
+				t.Errorf("acks failed for %v and the queue contains %v, want the same two messages", failed, left)
 			}
 		})
 	})
@@ -221,13 +221,13 @@ func TestSingleAckWaitsForNothing(t *testing.T) {
 		m := h.take(s, 1)[0]
 		before := time.Now()
 		if err := s.Ack(t.Context(), m); err != nil || time.Since(before) != 0 {
-			t.Errorf("got %v after %v, want the delete at once", err, time.Since(before))
+			t.Errorf("got %v after %v, want an immediate delete", err, time.Since(before))
 		}
 		if err := s.Ack(t.Context(), m); err != nil {
 			t.Errorf("second ack: %v", err)
 		}
 		if got := h.server.CallCount("DeleteMessageBatch"); got != 1 {
-			t.Errorf("%d deletes, want one: the second ack has nothing to do", got)
+			t.Errorf("got %d deletes, want 1 because the second ack is a no-op", got)
 		}
 	})
 }
@@ -240,9 +240,9 @@ func TestGathering(t *testing.T) {
 		n                   int
 		gather, first, want time.Duration
 	}{
-		{"full", 10, time.Hour, 10 * time.Second, 0},
-		{"responded", 9, time.Hour, 10 * time.Second, 10 * time.Second},
-		{"over", 9, 0, 10 * time.Second, 200 * time.Millisecond},
+		{"batch is full", 10, time.Hour, 10 * time.Second, 0},
+		{"previous batch completes", 9, time.Hour, 10 * time.Second, 10 * time.Second},
+		{"maximum wait elapses", 9, 0, 10 * time.Second, 200 * time.Millisecond},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
@@ -258,7 +258,7 @@ func TestGathering(t *testing.T) {
 					t.Errorf("acks: %v", err)
 				}
 				if got := time.Since(before); got != c.want {
-					t.Errorf("the second batch left after %v, want %v", got, c.want)
+					t.Errorf("the second batch was sent after %v, want %v", got, c.want)
 				}
 				if got := h.server.CallCount("DeleteMessageBatch"); got != 2 {
 					t.Errorf("%d batches, want 2", got)
@@ -280,7 +280,7 @@ func TestLateExtensionDoesNotOvertakeTheNack(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := s.Extend(ctx, m); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v, want the deadline", err)
+			t.Errorf("got %v, want context.DeadlineExceeded", err)
 		}
 		if err := s.Nack(t.Context(), m, 0); err != nil {
 			t.Errorf("nack: %v", err)
@@ -301,12 +301,12 @@ func TestExtensionIsWithdrawnWhileItGathers(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		if err := s.Extend(ctx, msgs[1]); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v, want the deadline", err)
+			t.Errorf("got %v, want context.DeadlineExceeded", err)
 		}
 		wait()
 		elapse(time.Second)
 		if calls := h.calls("ChangeMessageVisibilityBatch"); len(calls) != 1 || len(entries(calls[0])) != 1 {
-			t.Errorf("got calls %v, want the first extension alone", calls)
+			t.Errorf("got calls %v, want only the first extension", calls)
 		}
 		if err := s.Nack(t.Context(), msgs[1], 0); err != nil {
 			t.Errorf("nack: %v", err)

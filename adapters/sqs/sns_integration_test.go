@@ -104,13 +104,13 @@ func TestServerRawAndNotificationAreTheSame(t *testing.T) {
 	want := "Count \"7\" binary false\nIdempotency-Key \"key-1\" binary false"
 	for name, m := range map[string]*queue.Message{"notification": a, "raw": b} {
 		if string(m.Body) != body || m.DecodeErr != nil || m.Hint != "" {
-			t.Errorf("%s: got body %q, fault %v, hint %q, want %q", name, m.Body, m.DecodeErr, m.Hint, body)
+			t.Errorf("%s: got body %q, DecodeErr %v, hint %q, want %q", name, m.Body, m.DecodeErr, m.Hint, body)
 		}
 		if got := attributesOf(m); got != want {
 			t.Errorf("%s: got attributes\n%s\nwant\n%s", name, got, want)
 		}
 		if m.SentAt.Before(before) || m.SentAt.After(time.Now().Add(5*time.Second)) {
-			t.Errorf("%s: got sent at %v, want about now", name, m.SentAt)
+			t.Errorf("%s: got SentAt %v, want approximately the current time", name, m.SentAt)
 		}
 	}
 }
@@ -124,7 +124,7 @@ func TestServerEnvelopesOff(t *testing.T) {
 	publish(t, topic, `{"amount":1}`, values{queue.DefaultKeyAttribute: value("String", "key-1")})
 	m := h.take(h.open(adapter.Config{}), 1)[0]
 	if _, ok, err := m.Attribute(queue.DefaultKeyAttribute); ok || err != nil || !strings.Contains(m.Hint, "sqs.SNS") {
-		t.Errorf("got key %v, %v, hint %q, want none and what to set", ok, err, m.Hint)
+		t.Errorf("got key %v, %v, hint %q, want no key and a hint that mentions sqs.SNS", ok, err, m.Hint)
 	}
 }
 

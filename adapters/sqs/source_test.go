@@ -72,7 +72,7 @@ func TestQueueAsksNoMetadataServiceBesideALocalServer(t *testing.T) {
 	err = adapter.NewSender(adapter.SenderConfig{}).CheckAtStartup(t.Context())
 	wantError(t, err, true, "the sender", "no credentials", "AWS_ACCESS_KEY_ID=test")
 	if n := asked.Load(); n != 0 {
-		t.Errorf("the metadata service was asked %d times", n)
+		t.Errorf("the metadata service received %d requests, want 0", n)
 	}
 }
 
@@ -134,10 +134,10 @@ func TestQueueWithSettings(t *testing.T) {
 	}
 	defer func() { _ = s.Close(t.Context()) }()
 	if got := s.Describe().VisibilityTimeout; got != settings.VisibilityTimeout {
-		t.Errorf("got visibility %v, want the one that was set, %v", got, settings.VisibilityTimeout)
+		t.Errorf("got visibility %v, want the configured %v", got, settings.VisibilityTimeout)
 	}
 	if got := out.String(); !strings.Contains(got, "no dead-letter queue") {
-		t.Errorf("got log %q, want the warning of the check", got)
+		t.Errorf("got log %q, want a warning about the missing dead-letter queue", got)
 	}
 	settings.VisibilityTimeout = time.Second
 	err = adapter.Queue(queue, settings).Check(t.Context())
@@ -155,7 +155,7 @@ func TestQueueThatIsCanceledDoesNotBlameTheCredentials(t *testing.T) {
 	err := adapter.Queue("http://127.0.0.1:1/000000000000/work").Check(ctx)
 	if !errors.Is(err, context.Canceled) || errors.Is(err, queue.ErrMisconfigured) ||
 		strings.Contains(err.Error(), "credentials") {
-		t.Errorf("got %v, want the context's end and nothing else", err)
+		t.Errorf("got %v, want context.Canceled and no configuration error", err)
 	}
 }
 
@@ -172,7 +172,7 @@ func TestQueueKnowsItsCapabilitiesBeforeItIsUsed(t *testing.T) {
 			t.Errorf("%s: got the name %q, want %q", url, got, want)
 		}
 		if _, err := s.Settle(t.Context(), &queue.Message{}, queue.Settlement{Disposition: queue.Acked}); err == nil {
-			t.Error("a foreign message was settled")
+			t.Error("Settle accepted a message that this source did not receive")
 		}
 		if err := s.Close(t.Context()); err != nil {
 			t.Error(err)
@@ -226,7 +226,7 @@ func TestSourceNameDiffersByAccountAndRegionButNotByEndpoint(t *testing.T) {
 		"https://sqs.us-east-1.amazonaws.com/111122223333/payouts":                  false,
 	} {
 		if got := name(url); (got == usual) != same {
-			t.Errorf("%s is named %q, and the usual queue %q; want them the same: %t", url, got, usual, same)
+			t.Errorf("%s is named %q and the baseline queue is named %q, want equal = %t", url, got, usual, same)
 		}
 	}
 }

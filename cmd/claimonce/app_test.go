@@ -87,14 +87,14 @@ func TestNoDecisionWithoutATrail(t *testing.T) {
 		h.wantState(keyOf("lost"), store.StateUnknown)
 		delete(h.env, "XDG_STATE_HOME")
 		if out := h.does(line, exitFailed); !strings.Contains(out, "--audit-table") {
-			t.Errorf("got %q, want it to name --audit-table", out)
+			t.Errorf("got %q, want it to mention --audit-table", out)
 		}
 		h.wantState(keyOf("lost"), store.StateUnknown)
 		h.does("table create --audit-table trail", 0)
 		h.does(line+" --audit-table trail", 0)
 		items := h.server.Items("trail")
 		if len(items) != 5 || !strings.Contains(items[0]["entry"].(string), `"operator":"ann"`) {
-			t.Errorf("the trail holds %v, want a named intent with one copy, and a named outcome with two", items)
+			t.Errorf("got audit items %v, want ann's intent with one copy and the outcome with two copies", items)
 		}
 	})
 }
@@ -146,7 +146,7 @@ func TestAPasswordNeedsTLS(t *testing.T) {
 		const args = " -o refund --topic t --dead-letters d --sasl-user ann --brokers localhost,192.0.2.1:9092"
 		for _, command := range []string{"doctor", "redrive"} {
 			if out := h.does(command+args, exitUsage); !strings.Contains(out, "--tls") {
-				t.Errorf("%s: got %q, want it to name --tls", command, out)
+				t.Errorf("%s: got %q, want it to mention --tls", command, out)
 			}
 		}
 	})

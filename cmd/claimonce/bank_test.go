@@ -106,7 +106,7 @@ func (b *bank) lose(id string) {
 func (b *bank) wantPaid(want ...int) {
 	b.t.Helper()
 	if got := slices.Sorted(slices.Values(b.paid)); !slices.Equal(got, want) {
-		b.t.Errorf("the bank has paid %v, want %v", got, want)
+		b.t.Errorf("the bank paid %v, want %v", got, want)
 	}
 }
 

@@ -23,7 +23,7 @@ import (
 // If a suggested command omitted the table or queue flags, pasting it would read, or even create, the wrong table and
 // still report success.
 func TestPrintedCommandsKeepTheFlagsThatChoseTheTableAndTheQueue(t *testing.T) {
-	t.Run("a worker's start", func(t *testing.T) {
+	t.Run("worker startup", func(t *testing.T) {
 		onCall(t, func(t *testing.T, h *harness) {
 			var log basetest.SyncBuffer
 			table, err := dynamo.New(dynamodb.NewFromConfig(h.aws()), "app", dynamo.Config{})
@@ -35,18 +35,18 @@ func TestPrintedCommandsKeepTheFlagsThatChoseTheTableAndTheQueue(t *testing.T) {
 			wantCommandsWith(t, log.String(), "--table app")
 		})
 	})
-	t.Run("the command line", func(t *testing.T) { onCall(t, checkCommandsInOutput) })
+	t.Run("CLI output", func(t *testing.T) { onCall(t, checkCommandsInOutput) })
 
 	// The subtests above cannot trigger every message, so scan the source for commands that are hard-coded instead of
 	// being built from the current flags.
-	t.Run("fixed texts", func(t *testing.T) {
+	t.Run("hard-coded strings", func(t *testing.T) {
 		basetest.SkipIfShort(t)
 		for file, text := range fixedTexts(t) {
 			for _, command := range printedCommands(text) {
 				// The PostgreSQL store prints a placeholder, because it is given only a connection pool and the real
 				// URL could contain a password.
 				if !strings.Contains(command, "--postgres URL") {
-					t.Errorf("%s: got the fixed command %q, want one that is built with its table", file, command)
+					t.Errorf("%s: got the hard-coded command %q, want one built from the table flags", file, command)
 				}
 			}
 		}
@@ -91,7 +91,7 @@ func wantCommandsWith(t *testing.T, text, flags string) {
 	}
 	for _, command := range commands {
 		if !strings.Contains(command, flags) {
-			t.Errorf("got %q, want %q in it", command, flags)
+			t.Errorf("got %q, want it to contain %q", command, flags)
 		}
 	}
 }

@@ -67,22 +67,22 @@ func TestCompareSucceedsOnlyIfItHasCheckedEverything(t *testing.T) {
 		{"a healthy day", allPaid, nightly, exitOK, "No discrepancies."},
 		{"a quiet day", headerRow, statuses + " --from 2000-01-03 --to 2000-01-05", exitOK, ""},
 		{"a step that has never run", allPaid, nightly + " --step refund,release", exitOK, ""},
-		{"the status of a foreign line", allPaid + "5,rent,booked,\n", nightly, exitOK, ""},
+		{"unknown status on an unrelated line", allPaid + "5,rent,booked,\n", nightly, exitOK, ""},
 		{"a wrong step", short, nightly + " --step pay-back", exitRejected, `the records have ["refund"]`},
 		{"a wrong operation", twice, nightly + " -o refunds", exitRejected, "check the operation"},
 		{"a wrong tenant", twice, nightly + " -t acme", exitRejected, "the tenant"},
 		{"a wrong year", short, statuses + " --from 1999-01-01 --to 1999-01-03", exitRejected, "oldest record"},
-		{"the future", allPaid, nightly + " --to 2000-01-07", exitRejected, "has not ended"},
+		{"period ends in the future", allPaid, nightly + " --to 2000-01-07", exitRejected, "has not ended"},
 		{
-			"only recent steps, and no line", headerRow, statuses + " --from 1999-12-30 --to 2000-01-01T14:30:00Z",
+			"only recent steps and no lines", headerRow, statuses + " --from 1999-12-30 --to 2000-01-01T14:30:00Z",
 			exitRejected, "nothing was checked",
 		},
 		{"no period", headerRow, statuses, exitRejected, "start and end of the period"},
 		{"a new status", allPaid + "70000009,<a>,in_transit,\n", nightly, exitRejected, "status=in_transit"},
-		{"the same, by ids", allPaid + "9,,in_transit,\n", nightly + " --reference=", exitRejected, "in_transit"},
-		{"another column for the status", allPaid, twoDays + " --paid note=", exitRejected, "status=paid"},
-		{"no status at all", "id,reference,Stand,note\n" + rowA + rowsBC, twoDays, exitRejected, "the column that"},
-		{"any status", allPaid, twoDays + " --paid status=*", exitFailed, "list each value"},
+		{"new status, no key", allPaid + "9,,in_transit,\n", nightly + " --reference=", exitRejected, "in_transit"},
+		{"--paid on the wrong column", allPaid, twoDays + " --paid note=", exitRejected, "status=paid"},
+		{"no status column", "id,reference,Stand,note\n" + rowA + rowsBC, twoDays, exitRejected, "the column that"},
+		{"wildcard status", allPaid, twoDays + " --paid status=*", exitFailed, "list each value"},
 		{"all keys are paid", allPaid, restored, exitOK, "a\nb\nc\n"},
 		{"an outdated statement", short, restored, exitRejected, "outdated"},
 	})
@@ -91,9 +91,9 @@ func TestCompareSucceedsOnlyIfItHasCheckedEverything(t *testing.T) {
 func TestCompareRejectsAPeriodThatTheLatencyUsesUp(t *testing.T) {
 	const short = headerRow + rowsBC
 	checkStatements(t, []statementCase{
-		{"all of it", short, nightly + " --max-latency 48h", exitRejected, "latency"},
-		{"each afternoon", short, nightly + " --max-latency 36h", exitRejected, "latency"},
-		{"four days", short, nightly + " --max-latency 48h --to 2000-01-05", exitDiscrepancies, "missing "},
+		{"latency covers the whole period", short, nightly + " --max-latency 48h", exitRejected, "latency"},
+		{"latency leaves only half a day", short, nightly + " --max-latency 36h", exitRejected, "latency"},
+		{"four-day period", short, nightly + " --max-latency 48h --to 2000-01-05", exitDiscrepancies, "missing "},
 	})
 }
 
@@ -126,7 +126,7 @@ func TestCompareJudgesAllLinesOfAStepTogether(t *testing.T) {
 		{"pending, then paid", allPaid + "70000001,<a>,pending,soon\n", nightly, exitOK, ""},
 		{"a decline and a retry", allPaid + "70000009,<c>,declined,\n", nightly, exitRejected, "payment stands"},
 		{
-			"the same, just after its payment's period", headerRow + "70000009,<c>,declined,\n",
+			"a decline in the period after the payment", headerRow + "70000009,<c>,declined,\n",
 			nightly + " --from 2000-01-01T14:30:00Z", exitRejected, "payment stands",
 		},
 		{"a return after a retry", allPaid + "70000009,<c>,returned,\n", nightly, exitDiscrepancies, "returned "},
@@ -134,8 +134,8 @@ func TestCompareJudgesAllLinesOfAStepTogether(t *testing.T) {
 		{"a fee", allPaid + "70000001,<a>,fee,\n", nightly + " --ignore status=fee", exitOK, "by --ignore"},
 		{"a key in another cell", allPaid + "9,,paid,<a>\n", nightly, exitDiscrepancies, "duplicate "},
 		{"an id in another cell", allPaid + "9,,paid,70000001\n", nightly, exitDiscrepancies, "no_record "},
-		{"a's id beside c's key", allPaid + "9,,declined,70000001 <c>\n", nightly, exitDiscrepancies, "inspect a"},
-		{"a's id under c's key", allPaid + "70000001,<c>,declined,\n", nightly, exitDiscrepancies, "inspect a"},
+		{"a's ID, c's key in note", allPaid + "9,,declined,70000001 <c>\n", nightly, exitDiscrepancies, "inspect a"},
+		{"a's ID with c's key", allPaid + "70000001,<c>,declined,\n", nightly, exitDiscrepancies, "inspect a"},
 		{"debits", amounts, debits, exitOK, ""},
 		{"an unclassified credit", back, debits, exitRejected, "betrag=positive"},
 		{"a credit", back, debits + " --returned betrag=positive", exitDiscrepancies, "returned "},
@@ -173,18 +173,18 @@ func TestCompareReadsFootersButNoFileThatWasCutShort(t *testing.T) {
 		{"two reports", report + report, restored, exitOK, ""},
 		{"ragged rows", ragged, nightly, exitOK, ""},
 		{"a closing quote at the end", allPaid + `9,,paid,"rent"`, nightly, exitOK, ""},
-		{"cut before the footers", body, nightly, exitFailed, "cut short"},
+		{"truncated before the footers", body, nightly, exitFailed, "cut short"},
 		{"a section", "SH,x\n" + allPaid + "SF,3\nSF,0\n", nightly, exitOK, ""},
-		{"cut before its footer", "SH,x\n" + allPaid, nightly, exitFailed, "cut short"},
+		{"truncated before the section footer", "SH,x\n" + allPaid, nightly, exitFailed, "cut short"},
 		{"a trailer", "H,P11KFUN\n" + allPaid + "L,3\n", nightly, exitOK, ""},
-		{"cut before the trailer", "H,P11KFUN\n" + allPaid, nightly, exitFailed, "cut short"},
+		{"truncated before the trailer", "H,P11KFUN\n" + allPaid, nightly, exitFailed, "cut short"},
 		{"no header", rowA + rowsBC, nightly, exitUsage, "add a first line"},
-		{"cut between rows", headerRow + rowA, nightly, exitDiscrepancies, "missing "},
-		{"cut in the first cell", allPaid + "700", nightly, exitFailed, "cut short"},
-		{"cut in the last cell", allPaid + "9,,paid,re", nightly, exitFailed, "cut short"},
-		{"cut in a key, and saved", allPaid + "70000009,0b0e\n", nightly, exitFailed, "the row has 2 cells"},
-		{"cut after a key, and saved", allPaid + "9,<a>\n", nightly, exitFailed, "the row has 2 cells"},
-		{"shifted over the edge", allPaid + "9,1,<a>,paid,x\n", nightly, exitFailed, "the row has 5 cells"},
+		{"truncated between rows", headerRow + rowA, nightly, exitDiscrepancies, "missing "},
+		{"truncated in the first cell", allPaid + "700", nightly, exitFailed, "cut short"},
+		{"truncated in the last cell", allPaid + "9,,paid,re", nightly, exitFailed, "cut short"},
+		{"row truncated inside a key", allPaid + "70000009,0b0e\n", nightly, exitFailed, "the row has 2 cells"},
+		{"row truncated after a key", allPaid + "9,<a>\n", nightly, exitFailed, "the row has 2 cells"},
+		{"shifted past the last column", allPaid + "9,1,<a>,paid,x\n", nightly, exitFailed, "the row has 5 cells"},
 		{"shifted right", allPaid + "9,1,<a>,paid,\n", nightly, exitRejected, "line 5"},
 		{"shifted left", allPaid + "<a>,paid,x\n", nightly, exitRejected, "line 5"},
 		{"a section below", allPaid + "Returns\nclosed,70000001\n", nightly, exitRejected, "don't match the header"},
@@ -203,10 +203,10 @@ func TestCompareChecksThatPaymentsFitThePeriod(t *testing.T) {
 		{"a decline long after a retry", headerRow + "9,<c>,declined,\n", laterNight, exitDiscrepancies, "returned "},
 		{"a late reversal", headerRow + "9,<a>,returned,\n", laterNight, exitDiscrepancies, "reversal of an extra"},
 		{"a quiet day with fees", headerRow + "5,rent,paid,\n6,,fee,\n", laterNight, exitOK, ""},
-		{"the same, by ids", headerRow + "5,,paid,\n", laterNight + " --reference=", exitDiscrepancies, "no_record"},
+		{"quiet day, no keys", headerRow + "5,,paid,\n", laterNight + " --reference=", exitDiscrepancies, "no_record"},
 		{"a quiet day on a shared account", charged, laterNight, exitOK, ""},
 		{"the wrong operation", charged + "ch_2,<charge>,paid,\n", laterNight, exitRejected, "paid twice"},
-		{"and unclassified", headerRow + "1,<charge>,ok,\n2,<charge>,ok,\n", laterNight, exitRejected, "paid twice"},
+		{"unclassified pair", headerRow + "1,<charge>,ok,\n2,<charge>,ok,\n", laterNight, exitRejected, "paid twice"},
 	})
 }
 
@@ -252,18 +252,18 @@ func TestCompareDropsNoLineThatNamesAStep(t *testing.T) {
 			"a return under another key", allPaid + "9,<charge>,returned,70000001\n", nightly, exitDiscrepancies,
 			"returned ",
 		},
-		{"a new status under it", allPaid + "9,<charge>,held,70000001\n", nightly, exitRejected, "status=held"},
-		{"a payment under it", allPaid + "9,<charge>,paid,<a>\n", nightly, exitDiscrepancies, "duplicate "},
-		{"that key's own payment", allPaid + "ch_1,<charge>,paid,<a>\n", nightly, exitOK, ""},
-		{"that key's own return", allPaid + "ch_1,<charge>,returned,70000001\n", nightly, exitOK, ""},
+		{"new status, other key", allPaid + "9,<charge>,held,70000001\n", nightly, exitRejected, "status=held"},
+		{"a payment under another key", allPaid + "9,<charge>,paid,<a>\n", nightly, exitDiscrepancies, "duplicate "},
+		{"the other key's own payment", allPaid + "ch_1,<charge>,paid,<a>\n", nightly, exitOK, ""},
+		{"the other key's own return", allPaid + "ch_1,<charge>,returned,70000001\n", nightly, exitOK, ""},
 		{"an id in a word", allPaid + "9,REF70000001,returned,\n", nightly, exitDiscrepancies, "returned "},
-		{"a cut key", allPaid + "9,<a16>,paid,\n", nightly, exitDiscrepancies, "duplicate "},
-		{"only a cut key", headerRow + "1,<a16>,paid,\n" + rowsBC, restored, exitOK, "a\nb\nc\n"},
+		{"a truncated key", allPaid + "9,<a16>,paid,\n", nightly, exitDiscrepancies, "duplicate "},
+		{"only a truncated key", headerRow + "1,<a16>,paid,\n" + rowsBC, restored, exitOK, "a\nb\nc\n"},
 		{
 			"only a fee", headerRow + "1,<a>,fee,\n" + rowsBC, restored + " --ignore status=fee", exitDiscrepancies,
 			unsure,
 		},
-		{"only a second cell", headerRow + "2,<b>,paid,<a>\n3,<c>,paid,\n", restored, exitDiscrepancies, unsure},
+		{"key only in a note", headerRow + "2,<b>,paid,<a>\n3,<c>,paid,\n", restored, exitDiscrepancies, unsure},
 	})
 }
 
@@ -274,8 +274,8 @@ func TestNoFlagOfCompareHidesAFailure(t *testing.T) {
 		{"an ignored decline", allPaid + "70000001,<a>,declined,0\n", ignoring, exitDiscrepancies, "returned "},
 		{"an ignored new status", allPaid + "70000001,<a>,held,0\n", ignoring, exitRejected, "status=held"},
 		{"an ignored void", allPaid, nightly + " --ignore status=Void", exitFailed, "could hide"},
-		{"its fee", allPaid, nightly + " --ignore status=void_fee", exitOK, ""},
-		{"any state", reverted, twoDays + " --paid state=*", exitRejected, "state=reverted"},
+		{"an ignored void fee", allPaid, nightly + " --ignore status=void_fee", exitOK, ""},
+		{"wildcard state", reverted, twoDays + " --paid state=*", exitRejected, "state=reverted"},
 	}
 	for _, column := range []string{"direction", "gross in holding currency", "refunded_amount", "gift status"} {
 		text := "id,reference,art," + column + "\n" + rowA + rowsBC
@@ -291,12 +291,12 @@ func TestCompareMergesOnlyLinesThatAreOneBooking(t *testing.T) {
 	)
 	timed := strings.ReplaceAll(allPaid, ",\n", ",14:00:07\n")
 	checkStatements(t, []statementCase{
-		{"a copy in one export", allPaid + rowA, nightly, exitRejected, unsure},
-		{"a copy but for *", allPaid + "70000001,<a>,paid,x\n", nightly + " --paid note=*", exitRejected, unsure},
+		{"duplicate line in one export", allPaid + rowA, nightly, exitRejected, unsure},
+		{"only note differs", allPaid + "70000001,<a>,paid,x\n", nightly + " --paid note=*", exitRejected, unsure},
 		{"stages", stages + "70000001,<a>,pending,x\n70000002,<b>,pending,y\n", nightly, exitOK, ""},
 		{"a stage of another capture", stages + "70000001,<a>,pending,y\n", nightly, exitRejected, unsure},
 		{"an overlap with times", timed + timed, nightly + " --id=", exitOK, ""},
-		{"one more in it", timed + timed + "70000001,<a>,paid,14:00:07\n", nightly + " --id=", exitRejected, unsure},
+		{"extra duplicate", timed + timed + "70000001,<a>,paid,14:00:07\n", nightly + " --id=", exitRejected, unsure},
 		{"an overlap without times", allPaid + allPaid, nightly + " --id=", exitRejected, unsure},
 	})
 }

@@ -58,12 +58,12 @@ func TestCompareReportsADay(t *testing.T) {
 		const day = "compare -o refund --from 2000-01-01 --to 2000-01-02 -"
 		for _, line := range []string{day, day + " --json"} {
 			if out := h.does(line, exitDiscrepancies); strings.Contains(out, "re_secret") {
-				t.Errorf("%s shows a record's id without --result:\n%s", line, out)
+				t.Errorf("%s shows a record's provider ID without --result:\n%s", line, out)
 			}
 		}
 		h.does(day+" --result", exitDiscrepancies)
 		if h.standing() != before {
-			t.Error("compare has changed the table")
+			t.Error("compare modified the table")
 		}
 		h.golden("compare")
 	})
@@ -196,7 +196,7 @@ func TestCompareCountsTheStepsThatAreTooRecentToCheck(t *testing.T) {
 		wantTexts(t, h.does(day+"10:00:00Z", exitOK), "No discrepancies, but 1 step could not be checked.")
 		time.Sleep(2 * time.Hour)
 		if out := h.does(day+"12:00:00Z", exitDiscrepancies); strings.Contains(out, "Not checked") {
-			t.Errorf("got %s, want the step only as missing", out)
+			t.Errorf("got %s, want the step reported only as missing", out)
 		}
 	})
 }

@@ -74,7 +74,7 @@ func TestDecisionsAskOnATerminal(t *testing.T) {
 		h.leave("k", true, errReset)
 		const line = "terminate k --verified -o refund -t acme --reason closed --apply"
 		if out := h.does(line, exitUsage); !strings.Contains(out, "--yes") {
-			t.Errorf("got %q, want it to name --yes", out)
+			t.Errorf("got %q, want it to mention --yes", out)
 		}
 		h.interactive = true
 		for _, no := range []string{"", "no\n", "y\n"} {
@@ -130,7 +130,7 @@ func TestResolveCorrectsAStoredResult(t *testing.T) {
 			out := h.does("inspect k -o refund -t acme --result --audit-table trail", 0)
 			for _, want := range []string{h.input, digest, "resolve  by ann:  typo"} {
 				if !strings.Contains(out, want) {
-					t.Errorf("got %s, want %s in it", out, want)
+					t.Errorf("got %s, want it to contain %s", out, want)
 				}
 			}
 		}
@@ -212,7 +212,7 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 			s.does("redrive --yes "+onSQS, exitRejected)
 			s.wantSays("redrive "+onSQS, "waits for the lookup function of “"+old+"”", "queries the same provider")
 			if out := s.does("redrive "+onSQS, 0); strings.Contains(out, "invalid dead letters") {
-				t.Errorf("got %s, want a dead letter that only waits not to be called invalid", out)
+				t.Errorf("got %s, but a dead letter that is awaiting a lookup must not be reported as invalid", out)
 			}
 			for _, format := range []string{"", " --json"} { // This is the preview that the operator confirms.
 				s.wantSays("redrive --invalid "+onSQS+format, "the lookup function of “"+old+"” goes to “refunds”",
@@ -221,7 +221,7 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 			s.does("redrive --invalid --yes "+onSQS, 0)
 		},
 		"send again": func(s *shop, _ *string) { s.send("order-1") },
-		"the pasted line": func(s *shop, source *string) {
+		"paste the suggested ReconcileGroup": func(s *shop, source *string) {
 			_, line, _ := strings.Cut(s.does("inspect order-1 -o refund -t acme", 0), "\n  ReconcileGroup: ")
 			if _, err := fmt.Sscanf(line, "%q,", source); err != nil {
 				s.t.Fatalf("got %q and %v, want a line of Go", line, err)
@@ -282,7 +282,7 @@ func TestALongLoopIsFinishedWithThePrintedCommand(t *testing.T) {
 		s.work(time.Minute)
 		s.wantState(keyOf("p-1"), store.StateCompleted)
 		for i := range rules.MaxSteps {
-			basetest.WantEqual(s.t, fmt.Sprint("runs of round ", i), s.runs[consoletest.LongestLoopStepName(i)], 1)
+			basetest.WantEqual(s.t, fmt.Sprint("runs of step ", i), s.runs[consoletest.LongestLoopStepName(i)], 1)
 		}
 	})
 }

@@ -57,7 +57,7 @@ func TestDoctorFindsEachMissingPermission(t *testing.T) {
 				got := findings(t, out)
 				if len(got) != 1 || got[0].IsError != c.wrong || !strings.Contains(got[0].Problem, c.permission+" ") ||
 					got[0].Fix == "" || (code != 0) != c.wrong {
-					t.Errorf("exit %d, found %+v %s; want %s alone, wrong: %v", code, got, errs, c.permission, c.wrong)
+					t.Errorf("exit %d, found %+v %s; want only %s, IsError=%v", code, got, errs, c.permission, c.wrong)
 				}
 			})
 		})

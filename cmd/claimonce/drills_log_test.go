@@ -43,7 +43,7 @@ func aStalledWorkerPays(d *drill) {
 			return dedupe.Step(ctx, op, "pay", stall)
 		})
 	if d.payments != 1 || firstKey == d.providerKey {
-		d.t.Fatalf("got %d further payments under the key %s, want one under a new key", d.payments, d.providerKey)
+		d.t.Fatalf("got %d additional payments with the key %s, want one with a new key", d.payments, d.providerKey)
 	}
 	d.findsInLog("effect by lost owner", "provider_keys", "pay="+firstKey, "pay="+d.providerKey)
 	d.wantNo(d.workerLog.String(), subject)

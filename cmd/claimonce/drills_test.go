@@ -61,7 +61,7 @@ func (d *drill) denies(call string) (grant func()) {
 func (d *drill) wantNo(out, text string) {
 	d.t.Helper()
 	if strings.Contains(out, text) {
-		d.t.Errorf("got %s, want no %q", out, text)
+		d.t.Errorf("got %s, want it not to contain %q", out, text)
 	}
 }
 

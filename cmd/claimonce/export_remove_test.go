@@ -135,7 +135,7 @@ func TestExportStripsWhatNeverExpires(t *testing.T) {
 		onCall(t, func(t *testing.T, h *harness) {
 			h.completeVoided("k", size)
 			if _, printed := h.export("--result --remove", "a.jsonl"); strings.Contains(printed, "never expire") {
-				t.Errorf("got %q, want nothing taken out within a window of its end", printed)
+				t.Errorf("got %q, want nothing stripped while the record is still within its window", printed)
 			}
 			time.Sleep(30 * day)
 			text, printed := h.export("--result --remove", "b.jsonl")

@@ -42,7 +42,7 @@ func TestImportRecordsNewKeysAndNamesTheUnfinishedOnes(t *testing.T) {
 		h.does(line, exitRejected)
 		h.does(line+" --json", exitRejected)
 		if h.standing() != before {
-			t.Error("a preview has changed the table")
+			t.Error("the preview modified the table")
 		}
 		code, script, _ := h.run(line + " --yes")
 		basetest.WantEqual(t, "exit code", code, exitRejected)
@@ -158,7 +158,7 @@ func TestImportRejectsAListThatWouldProtectNothing(t *testing.T) {
 			}
 		}
 		if h.standing() != before {
-			t.Error("a rejected import has changed the table")
+			t.Error("a rejected import modified the table")
 		}
 	})
 }
@@ -251,7 +251,7 @@ func TestKeysFromABodyAreImportedWithoutFlags(t *testing.T) {
 		}
 		s.work(time.Minute)
 		if len(s.runs) != 1 || s.runs["new"] != 1 {
-			s.t.Errorf("got the runs %v, want only that of the new key", s.runs)
+			s.t.Errorf("got runs %v, want only the new key to run", s.runs)
 		}
 		if _, out, errs := s.run("redrive --json " + flags); out != "" {
 			s.t.Errorf("got %s%s, want no dead letter", out, errs)
@@ -285,7 +285,7 @@ func TestImportWritesOnlyInTheActiveRegion(t *testing.T) {
 		basetest.WantEqual(t, "runs and messages", s.runs["order-1"]+len(s.server.Messages("refunds"))+s.dead(), 0)
 		_, printed := h.export("--result --remove", "all.jsonl")
 		if !strings.Contains(printed, "Wrote 1 record ") {
-			t.Errorf("got %q, want the record without the region's item", printed)
+			t.Errorf("got %q, want only the record exported, not the active-region item", printed)
 		}
 	})
 }
