@@ -6,7 +6,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A gateway may change the case of an attribute's name.
+// Attribute names are matched case-insensitively, because a gateway may change their case.
 func ExampleMessage_Attribute() {
 	m := &queue.Message{Attributes: []queue.Attribute{{Name: "idempotency-key", Value: []byte("refund-17")}}}
 	fmt.Println(m.Attribute(queue.DefaultKeyAttribute))

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The attributes in which producers usually send an operation's name, key, tenant and creation time.
+// Default names of the message attributes that carry an operation's name, key, tenant and creation time.
 const (
 	DefaultOperationAttribute = "Operation-Name"
 	DefaultKeyAttribute       = "Idempotency-Key"
@@ -14,86 +14,87 @@ const (
 	DefaultCreatedAtAttribute = "Operation-Created-At"
 )
 
-// A Message is one delivery of a message. A handler gets it from consumer.MessageFromContext, and usually needs only
-// its ID, Attributes and Body. The fields from Type on are for sources and tools.
+// A Message represents a single delivery from a broker. A handler gets it from consumer.MessageFromContext and usually
+// needs only ID, Attributes and Body. Type and the fields after it are intended for sources and tools.
 //
-// PolledAt, SentAtSource, FingerprintBody, EnvelopeField, Hint, FailingSince and Reassigned are not promised: any
-// release may change them.
+// PolledAt, SentAtSource, FingerprintBody, EnvelopeField, Hint, FailingSince and Reassigned are not part of the stable
+// API and may change in any release.
 type Message struct {
-	ID           string // the broker's id, if it has one: the same on each redelivery, and new after a redrive
-	Group        string // messages of one group run one at a time and in order; empty means no order
+	ID           string // the broker's message ID, if any; stable across redeliveries, but changed by a redrive
+	Group        string // messages in the same group run one at a time, in order; empty means unordered
 	Attributes   []Attribute
-	Body         []byte    // nil and empty differ where the broker can tell them apart
-	SentAt       time.Time // by the broker's clock; zero if unknown
+	Body         []byte    // a nil body is distinct from an empty one if the broker distinguishes them
+	SentAt       time.Time // when the message was sent, according to the broker; zero if unknown
 	ReceiveCount int       // the number of deliveries, including this one; 0 if unknown
-	// PolledAt is when the poll began that brought the message. A source sets it only if the message has a Group, and
-	// an earlier call of Receive started that poll. The worker then keeps it from overtaking a message that was nacked
-	// in between.
+	// PolledAt is the start time of the poll that fetched the message. A source sets it only if the message has a Group
+	// and the poll was started by an earlier call to Receive. The worker uses it to keep the message from overtaking
+	// one that was nacked after the poll started.
 	PolledAt time.Time
-	// SentAtSource says where SentAt comes from, such as an SNS envelope, unless it is the broker's clock. The dead
-	// letter of a message that is too old quotes it.
+	// SentAtSource describes where SentAt came from, such as an SNS envelope. It is empty if SentAt came from the
+	// broker's clock. If the message is dead-lettered for being too old, the explanation includes this value.
 	SentAtSource string
 
-	// Topic is the Kafka topic that the message was sent to, even if it now comes from the retry topic.
-	// No header can change it. It is empty on SQS.
+	// Topic is the Kafka topic that the message was originally sent to, even if this delivery came from the retry
+	// topic. It cannot be overridden by a header, and is empty on SQS.
 	Topic string
-	// RecordKey is the key of the Kafka record, or nil. It picks the partition, and is not the idempotency key.
+	// RecordKey is the key of the Kafka record, or nil. It determines the partition and is not the idempotency key.
 	RecordKey []byte
 
-	// A source that unwraps envelopes, such as the JSON that SNS puts around a payload, may set the next four.
+	// The next four fields may be set by a source that unwraps envelopes, such as SNS's JSON wrapper.
 
-	// Type is the kind of event. Two messages with one key but different types are different requests.
+	// Type is the event type. Two messages with the same key but different types are considered different requests.
 	Type string
-	// FingerprintBody is the part of Body that is equal in all duplicates. If it is set, it is compared in place of
-	// Body.
+	// FingerprintBody is the part of Body that is identical in all duplicates. If set, it is used instead of Body to
+	// compare requests.
 	FingerprintBody []byte
-	// Ignore says that the message asks for no work, as S3's test event does. It is acked without a run.
+	// Ignore marks a message that requires no work, such as an S3 test event. It is acked without running the handler.
 	Ignore bool
-	// EnvelopeField names the member of Body that holds the payload, if Body is an envelope that the source has not
-	// opened. Hint then says how to open it.
+	// EnvelopeField is set if Body is an envelope that the source did not unwrap. It names the field that holds the
+	// payload, and Hint explains how to unwrap it.
 	EnvelopeField string
 
 	// Hint may explain why a key or payload is missing, and what to do about it. It never quotes the message.
 	Hint string
-	// DecodeErr says why the source could not read the message, without quoting it. The worker dead-letters such a
-	// message without a run. If it wraps dedupe.ErrMissingKey, a worker with other settings may accept the message.
+	// DecodeErr explains why the source could not decode the message, and must not quote its contents. The worker
+	// dead-letters such a message without running the handler. If the error wraps dedupe.ErrMissingKey, a differently
+	// configured worker might accept the message.
 	DecodeErr error
-	// DeadLetterReason is the reason code of a message that is or was a dead letter. It is empty if unknown, as
-	// when SQS has moved the message.
+	// DeadLetterReason is the reason code of a dead-lettered or redriven message. It is empty if the reason is unknown,
+	// for example because SQS itself moved the message to the dead-letter queue.
 	DeadLetterReason string
-	// Identity names the operation, tenant and key of a message that is or was a dead letter: see
-	// [Settlement].Identity. A producer can forge it.
+	// Identity holds the operation, tenant and key of a dead-lettered or redriven message; see [Settlement].Identity. A
+	// producer can forge this value.
 	Identity string
 
-	// EnqueuedAt is when the message entered its present queue or topic. Unlike SentAt, it starts anew with a redrive.
+	// EnqueuedAt is when the message entered its current queue or topic. Unlike SentAt, it is reset by a redrive.
 	EnqueuedAt time.Time
-	// Retention is how long after EnqueuedAt the broker deletes the message, or 0 if that is unknown or never. The
-	// worker ends its retries in time to dead-letter the message.
+	// Retention is how long the broker keeps the message after EnqueuedAt, or 0 if unknown or unlimited. The worker
+	// stops retrying early enough to dead-letter the message before the broker deletes it.
 	Retention time.Duration
-	// FailingSince repeats the [Settlement].FailingSince of the message's last nack. Only a source without a visibility
-	// timeout sets it.
+	// FailingSince is the value of [Settlement].FailingSince from the message's last nack. It is set only by sources
+	// that have no visibility timeout.
 	FailingSince time.Time
 
-	// Revoked is closed when the delivery is no longer this worker's. The worker then cancels the handler, which can
-	// leave its outcome unknown, so prefer Reassigned. It may be nil.
+	// Revoked, if non-nil, is closed when this worker no longer owns the delivery. The worker then cancels the handler,
+	// which can leave the outcome unknown, so sources should prefer Reassigned.
 	Revoked <-chan struct{}
-	// Reassigned is closed when another worker will get the message. A running handler goes on, but no new one starts.
-	// It may be nil.
+	// Reassigned, if non-nil, is closed when the message is about to go to another worker. A handler that is already
+	// running continues, but the worker does not start a new one for the message.
 	Reassigned <-chan struct{}
 
-	// Receipt belongs to the source. The worker never looks at it.
+	// Receipt is for the source's own use and is opaque to the worker.
 	Receipt any
 }
 
-// An Attribute is a name and value beside the body: an SQS message attribute or a Kafka header.
+// An Attribute is a name-value pair that accompanies the body, such as an SQS message attribute or a Kafka header.
 type Attribute struct {
 	Name   string
 	Value  []byte
-	Binary bool // the broker declares the value as bytes, not as text
+	Binary bool // whether the broker marks the value as binary rather than text
 }
 
-// Attribute finds a text attribute by name. It ignores ASCII case, because gateways change it.
-// It returns an error if the attribute is binary, or appears several times with different values.
+// Attribute returns the value of the named text attribute. Names are compared ignoring ASCII case, because gateways may
+// change their case. It returns an error if the attribute is binary or appears more than once with different values.
 func (m *Message) Attribute(name string) (value string, ok bool, err error) {
 	var found *Attribute
 	for i := range m.Attributes {
@@ -115,7 +116,7 @@ func (m *Message) Attribute(name string) (value string, ok bool, err error) {
 	return string(found.Value), true, nil
 }
 
-// equalFoldASCII differs from strings.EqualFold, which takes the Kelvin sign for a K.
+// equalFoldASCII is like strings.EqualFold but folds only ASCII letters, so the Kelvin sign does not match "K".
 func equalFoldASCII(a, b string) bool {
 	if len(a) != len(b) {
 		return false

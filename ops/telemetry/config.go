@@ -12,7 +12,6 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/configcheck"
 )
 
-// instrumentationScope is the name of the instrumentation scope.
 const instrumentationScope = "github.com/claimonce/claimonce/ops/telemetry"
 
 // Values for [Config.System], from OpenTelemetry's semantic conventions.
@@ -21,43 +20,44 @@ const (
 	Kafka = "kafka"
 )
 
-// Config holds the settings of a [Telemetry]. The zero value of every field but System means its default.
+// Config holds the settings of a [Telemetry]. Only System is required; any other field left at its zero value uses its
+// default.
 type Config struct {
-	// System names where messages come from: [SQS], [Kafka], or another name. Required.
+	// System identifies the messaging system: [SQS], [Kafka], or a name of your choice. Required.
 	System string
-	// Destination names the queue or topic in spans and metrics. Leave it empty if each process or tenant has its own,
-	// because each name adds series.
+	// Destination is the queue or topic name reported in spans and metrics. Leave it empty if each process or tenant
+	// has its own queue, because every distinct name creates additional time series.
 	//
 	// The default is none.
 	Destination string
 
-	// MaxTenants splits the counters by tenant. Set it to see whose messages fail. This many tenants get their own
-	// series, in order of arrival, and the rest count as "other". It may be at most 1,000.
+	// MaxTenants adds a tenant label to counters so that you can see whose messages are failing. The first MaxTenants
+	// tenants seen get their own series, and the rest are grouped under "other". The maximum is 1,000.
 	//
-	// By default tenants are not told apart.
+	// By default metrics have no tenant label.
 	MaxTenants int
-	// NewRootSpans starts a trace for each delivery, and links it to the producer's trace. Use it if messages are
-	// queued for a long time.
+	// NewRootSpans starts a new trace for each delivery and links it to the producer's trace. Use it if messages stay
+	// in the queue for a long time.
 	//
 	// By default a delivery continues the producer's trace.
 	NewRootSpans bool
 
-	// Logger gets an Info event for each change of state and each skipped duplicate. Set it to follow an operation in
-	// your logs. docs/metrics.md lists the fields.
+	// Logger receives an Info event for each state change and each skipped duplicate. Set it to follow an operation
+	// through your logs. See docs/metrics.md for the fields.
 	//
-	// By default there are no such events.
+	// By default these events are not logged.
 	Logger *slog.Logger
 
 	// MeterProvider receives the metrics.
 	//
-	// The default is OpenTelemetry's global one.
+	// The default is OpenTelemetry's global provider.
 	MeterProvider metric.MeterProvider
 	// TracerProvider receives the spans.
 	//
-	// The default is OpenTelemetry's global one.
+	// The default is OpenTelemetry's global provider.
 	TracerProvider trace.TracerProvider
-	// Propagator reads a trace from a message's attributes, and writes it to outbox messages. Set it if your producers
-	// use another format.
+	// Propagator extracts the trace context from a message's attributes and injects it into outbox messages. Set it if
+	// your producers don't use the W3C format.
 	//
 	// The default is W3C's traceparent and tracestate.
 	Propagator propagation.TextMapPropagator
@@ -76,7 +76,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// maxTenantLabels stays below the SDK's limit of about 2,000 series for each instrument.
+// maxTenantLabels caps Config.MaxTenants. It is below the SDK's cardinality limit of about 2,000 series per instrument.
 const maxTenantLabels = 1000
 
 func (c Config) validate() error {

@@ -9,12 +9,13 @@
 //
 // # Metrics
 //
-// docs/metrics.md lists the metrics. The folder ops/deploy has alerts and a dashboard.
-// No metric holds keys or message ids. Tenants appear only with [Config].MaxTenants.
+// See docs/metrics.md for the list of metrics, and the ops/deploy directory for alerts and a dashboard. Metrics never
+// contain keys or message IDs, and are labeled by tenant only if [Config].MaxTenants is set.
 //
 // # Traces
 //
-// Each started delivery has a span, which continues the trace in the attributes traceparent and tracestate.
-// Outbox messages pass that trace on. A duplicate's span links to the original run, if that was sampled.
-// Spans hold no keys and no bodies. They hold each error of the handler, unless [dedupe.Config].RedactErrors is set.
+// Each delivery that a worker starts processing gets a span, which continues the trace from the message's traceparent
+// and tracestate attributes. The trace is propagated to outbox messages. A duplicate's span links to the original run
+// if that run was sampled. Spans don't record keys or message bodies, but they do record the handler's error messages
+// unless [dedupe.Config].RedactErrors is set.
 package telemetry

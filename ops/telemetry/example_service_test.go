@@ -19,7 +19,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A service without a consumer, such as an HTTP server, needs these calls. Otherwise its stuck operations page nobody.
+// This example instruments a service that has no consumer, such as an HTTP server. Without these calls, no alert fires
+// when an operation gets stuck.
 func ExampleTelemetry_InstrumentDedupe() {
 	metrics := sdkmetric.NewManualReader()
 	tel, err := telemetry.New(telemetry.Config{
@@ -51,7 +52,7 @@ func ExampleTelemetry_InstrumentDedupe() {
 	// Output: true
 }
 
-// Watch an audit trail, so that an alert tells you if it drops entries.
+// This example exports an audit trail's metrics so that you can alert on dropped entries.
 func ExampleTelemetry_WatchAudit() {
 	metrics := sdkmetric.NewManualReader()
 	tel, err := telemetry.New(telemetry.Config{
@@ -75,7 +76,7 @@ func ExampleTelemetry_WatchAudit() {
 	// Output: true
 }
 
-// isExported stands for a collector that reads the metrics.
+// isExported collects the metrics and reports whether one of them has the given name.
 func isExported(metrics sdkmetric.Reader, name string) bool {
 	var all metricdata.ResourceMetrics
 	if err := metrics.Collect(context.Background(), &all); err != nil {

@@ -9,7 +9,7 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
 )
 
-// These attributes have few values each, and never hold keys or message ids.
+// These attributes have low cardinality and never contain idempotency keys or message IDs.
 const (
 	operationKey   = attribute.Key("claimonce.operation")
 	tenantKey      = attribute.Key("claimonce.tenant")
@@ -24,14 +24,14 @@ const (
 	assigneeKey    = attribute.Key("claimonce.assignee")
 )
 
-// seriesLabels are the values of one series; empty ones are left out.
+// seriesLabels holds the label values that identify a series. Empty values are omitted.
 type seriesLabels struct {
 	operation, tenant, outcome, disposition, reason, event, from, to, kind, errorType string
 
-	messaging bool // add the conventional messaging attributes
+	messaging bool // whether to add OpenTelemetry's standard messaging attributes
 }
 
-// cachedMetricOptions caches the attributes of a series, so that counting allocates nothing.
+// cachedMetricOptions holds the prebuilt options of a series so that recording a measurement does not allocate.
 type cachedMetricOptions struct {
 	add    []metric.AddOption
 	record []metric.RecordOption
@@ -46,7 +46,7 @@ type seriesCache struct {
 	tenants  map[string]bool
 }
 
-// metricOptionsFor gives the options of a series.
+// metricOptionsFor returns the measurement options for the series l, building and caching them on first use.
 func (t *Telemetry) metricOptionsFor(l seriesLabels) *cachedMetricOptions {
 	t.cache.mu.RLock()
 	o := t.cache.byLabels[l]
@@ -82,8 +82,8 @@ func (t *Telemetry) attributes(l seriesLabels) []attribute.KeyValue {
 	return all
 }
 
-// noRouteLabel is the operation's label of all messages that ask for no known operation.
-// Their own type must not be a label, because producers can invent any number.
+// noRouteLabel is the operation label for messages that match no known operation. The message type can't be used
+// instead, because producers control it and its cardinality is unbounded.
 const noRouteLabel = "(no route)"
 
 func operationLabel(operation string) string { return cmp.Or(operation, noRouteLabel) }
@@ -91,7 +91,8 @@ func operationLabel(operation string) string { return cmp.Or(operation, noRouteL
 // otherTenantsLabel is the label for tenants beyond Config.MaxTenants.
 const otherTenantsLabel = "other"
 
-// tenantLabel returns a tenant's label. Only the first tenants get their own, because producers can invent any number.
+// tenantLabel returns the label value for a tenant. Only the first MaxTenants tenants are labeled by name, because
+// producers can send an unbounded number of tenant names.
 func (t *Telemetry) tenantLabel(name string) string {
 	if t.cfg.MaxTenants == 0 || name == "" {
 		return ""

@@ -15,20 +15,21 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A Telemetry records metrics and traces. It is safe for concurrent use, and consumers of one source can share it.
+// A Telemetry records metrics and traces. It is safe for concurrent use and can be shared by consumers of the same
+// source.
 //
-// It adds to the callbacks that a configuration already has. No label holds a key, a message's id or type, or an
-// error's text, so a producer cannot add series without bound.
+// Instrumenting a configuration preserves its existing callbacks. Metric labels never contain keys, message IDs,
+// message types or error text, so a producer cannot create an unbounded number of series.
 type Telemetry struct {
 	cfg            Config
 	meter          metric.Meter
 	tracer         trace.Tracer
-	messagingAttrs []attribute.KeyValue // conventional attributes of every messaging metric
+	messagingAttrs []attribute.KeyValue // standard attributes shared by all messaging metrics
 	metrics        instruments
 	cache          seriesCache
 }
 
-// New creates the instruments. Its error lists all invalid settings.
+// New returns a Telemetry configured by cfg. If cfg is invalid, the error lists every invalid setting.
 func New(cfg Config) (*Telemetry, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -53,9 +54,9 @@ func New(cfg Config) (*Telemetry, error) {
 	return t, nil
 }
 
-// InstrumentConsumer adds callbacks for a consumer, its dedupe client and its reconciler.
-// Existing callbacks are still called.
-// Use it if other code builds the consumer. Otherwise use [Telemetry.NewConsumer], which adds the gauges.
+// InstrumentConsumer returns cfg with telemetry callbacks added for the consumer, its dedupe client and its reconciler.
+// Existing callbacks are still called. Use it if the consumer is constructed elsewhere; otherwise use
+// [Telemetry.NewConsumer], which also registers the gauges.
 func (t *Telemetry) InstrumentConsumer(cfg consumer.Config) consumer.Config {
 	start, previous := cfg.DeliveryContext, cfg.Observe
 	cfg.DeliveryContext = func(ctx context.Context, m *queue.Message) context.Context {
@@ -67,7 +68,7 @@ func (t *Telemetry) InstrumentConsumer(cfg consumer.Config) consumer.Config {
 		return t.startSpan(ctx, m)
 	}
 	cfg.Observe = func(ctx context.Context, e consumer.Event) {
-		defer t.recordDelivery(ctx, e) // even if the existing callback panics
+		defer t.recordDelivery(ctx, e) // deferred so that it runs even if the existing callback panics
 		if previous != nil {
 			previous(ctx, e)
 		}
@@ -77,8 +78,8 @@ func (t *Telemetry) InstrumentConsumer(cfg consumer.Config) consumer.Config {
 	return cfg
 }
 
-// InstrumentDedupe adds the callbacks to a dedupe client's settings.
-// Use it if you have no consumer, as with [dedupe.Do].
+// InstrumentDedupe returns cfg with telemetry callbacks added. Use it for a dedupe client that runs without a consumer,
+// for example with [dedupe.Do].
 func (t *Telemetry) InstrumentDedupe(cfg dedupe.Config) dedupe.Config {
 	cfg.Sender = t.newTracingSender(cfg.Sender)
 	if cfg.Trace == nil {
@@ -92,7 +93,8 @@ func (t *Telemetry) InstrumentDedupe(cfg dedupe.Config) dedupe.Config {
 	return cfg
 }
 
-// InstrumentReconciler adds the callback to the settings of a reconciler that runs without a consumer.
+// InstrumentReconciler returns cfg with a telemetry callback added. Use it for a reconciler that runs without a
+// consumer.
 func (t *Telemetry) InstrumentReconciler(cfg reconcile.Config) reconcile.Config {
 	previous := cfg.Observe
 	cfg.Observe = func(ctx context.Context, e reconcile.Event) {

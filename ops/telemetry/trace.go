@@ -30,7 +30,7 @@ type deliverySpan struct {
 	lastError atomic.Value // the text of the handler's last error
 }
 
-// startSpan begins a delivery's span in the trace of its message.
+// startSpan starts the span for a delivery. It continues the message's trace, if any, unless NewRootSpans is set.
 func (t *Telemetry) startSpan(ctx context.Context, m *queue.Message) context.Context {
 	opts := []trace.SpanStartOption{
 		trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(t.messagingAttrs...),
@@ -43,7 +43,7 @@ func (t *Telemetry) startSpan(ctx context.Context, m *queue.Message) context.Con
 	}
 	if sent && !t.cfg.NewRootSpans {
 		ctx = message
-	} else { // do not join the trace that started the worker, which would never end
+	} else { // Don't join the trace that started the worker, because that trace would grow forever.
 		opts = append(opts, trace.WithNewRoot())
 	}
 	d := &deliverySpan{startedAt: time.Now()}
@@ -59,8 +59,8 @@ func (t *Telemetry) startSpan(ctx context.Context, m *queue.Message) context.Con
 	return context.WithValue(ctx, deliverySpanKey{}, d)
 }
 
-// recordSpanError adds a handler's error to the current span. In an outage, a worker retries a message in memory, so
-// one delivery's span can get several.
+// recordSpanError adds a handler's error to the current span. A span can collect several errors, because during an
+// outage the worker retries a message in memory, within the same delivery.
 func recordSpanError(ctx context.Context, text string) {
 	trace.SpanFromContext(ctx).AddEvent("exception", trace.WithAttributes(semconv.ExceptionMessage(text)))
 	if d, ok := ctx.Value(deliverySpanKey{}).(*deliverySpan); ok {
@@ -68,7 +68,8 @@ func recordSpanError(ctx context.Context, text string) {
 	}
 }
 
-// end records the delivery's outcome. It omits the text of e.Err, which may be a decoder's and quote the body.
+// end records the delivery's outcome and ends the span. It omits the text of e.Err because a decoding error could quote
+// the message body.
 func (d *deliverySpan) end(e consumer.Event, l seriesLabels, took time.Duration) {
 	if !d.span.IsRecording() {
 		d.span.End()
@@ -95,9 +96,9 @@ func (d *deliverySpan) end(e consumer.Event, l seriesLabels, took time.Duration)
 	}
 }
 
-// formatTraceparent returns the W3C traceparent of ctx. The claim stores it in the operation's record, so that the span
-// of a later duplicate can link to the run that did the work.
-// It omits an unsampled trace, which would only take up room in the record.
+// formatTraceparent returns the W3C traceparent of ctx, which is stored in the operation's record so that the span of a
+// later duplicate can link to the original run. It returns "" for an unsampled trace, which would only waste space in
+// the record.
 func formatTraceparent(ctx context.Context) string {
 	s := trace.SpanContextFromContext(ctx)
 	if !s.IsValid() || !s.IsSampled() {
@@ -135,7 +136,7 @@ type messageTraceCarrier struct{ m *queue.Message }
 // Get implements [propagation.TextMapCarrier].
 func (c messageTraceCarrier) Get(name string) string {
 	v, _, err := c.m.Attribute(name)
-	if err != nil { // ambiguous or binary: no trace
+	if err != nil { // Treat an ambiguous or binary attribute as missing.
 		return ""
 	}
 	return v
@@ -153,8 +154,8 @@ func (c messageTraceCarrier) Keys() []string {
 	return names
 }
 
-// tracingSender adds the delivery's trace to the messages that a handler publishes through the outbox, so that their
-// consumers continue it. It does not change their keys.
+// tracingSender injects the delivery's trace context into outbox messages so that their consumers continue the trace.
+// It does not change the messages' keys.
 type tracingSender struct {
 	store.Sender
 
@@ -168,7 +169,8 @@ func (t *Telemetry) newTracingSender(s store.Sender) store.Sender {
 	return tracingSender{s, t.cfg.Propagator}
 }
 
-// Send implements [store.Sender]. It omits the trace if that would break a limit, such as the ten attributes of SQS.
+// Send implements [store.Sender]. It omits the trace context if adding it would exceed a broker limit, such as SQS's
+// ten attributes per message.
 func (s tracingSender) Send(ctx context.Context, d store.OutboxBatch) error {
 	found := propagation.MapCarrier{}
 	s.propagator.Inject(ctx, found)
@@ -179,7 +181,7 @@ func (s tracingSender) Send(ctx context.Context, d store.OutboxBatch) error {
 	traced.Messages = slices.Clone(d.Messages)
 	for i, m := range traced.Messages {
 		all := maps.Clone(map[string]string(found))
-		maps.Copy(all, m.Attributes) // the handler's attributes win
+		maps.Copy(all, m.Attributes) // attributes set by the handler take precedence
 		traced.Messages[i].Attributes = all
 	}
 	if s.Validate(traced) != nil {

@@ -10,13 +10,13 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// List the dead letters of an SQS queue, and leave them there.
+// This example lists the dead letters of an SQS queue without removing them.
 func ExampleRead() {
 	ctx := context.Background()
-	client, url := queueWithDeadLetters(0, 5) // The second dead letter has so many attributes that ours are packed.
+	client, url := queueWithDeadLetters(0, 5) // The second dead letter has enough attributes to require packing.
 
-	// Each dead letter stays hidden for the Visibility, so it must outlast the listing.
-	// On a FIFO queue, a hidden dead letter also hides the later ones of its group.
+	// Received dead letters stay hidden for VisibilityTimeout, so it must be longer than the listing takes. On a FIFO
+	// queue, a hidden dead letter also blocks the later messages in its group.
 	dead, err := sqs.New(client, url, sqs.Config{VisibilityTimeout: 5 * time.Minute, WaitTime: time.Second})
 	if err != nil {
 		log.Fatal(err)
@@ -35,7 +35,7 @@ func ExampleRead() {
 		for _, m := range messages {
 			letter, err := deadletter.Read(m)
 			if err != nil {
-				log.Print(err) // The dead letter has all that was readable.
+				log.Print(err) // Read still returns the fields that it could parse.
 			}
 			fmt.Println(letter.Reason, letter.Key, letter.Attempts)
 		}

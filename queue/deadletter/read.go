@@ -11,28 +11,29 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Metadata says why a message is a dead letter. A field is empty if the message does not say. For example, a dead
-// letter that SQS itself has moved has no reason.
+// Metadata describes why a message was dead-lettered. Fields are empty if the message lacks the corresponding
+// attribute. For example, a message that SQS itself moved to the dead-letter queue has no Reason.
 //
-// A producer can forge all of it. Show it to operators, but never use it to decide whether a side effect has happened.
+// A producer can forge any of these values. Show them to operators, but never use them to decide whether a side effect
+// has happened.
 type Metadata struct {
-	Reason   string // such as [Exhausted]
-	Detail   string // a sentence for operators; it may quote the payload
-	Attempts int    // how often the handler ran
+	Reason   string // a reason code, such as [Exhausted]
+	Detail   string // a human-readable explanation, which may quote the payload
+	Attempts int    // the number of times the handler ran
 	History  string // see [AttributeHistory]
 	Source   string // see [AttributeSource]
 
-	// These name the dead letter's record.
+	// These fields identify the dead letter's record.
 	Operation string
 	Tenant    string
 	Key       string
 }
 
-// Read returns what a dead letter says about itself, on any broker. Use it in place of [queue.Message.Attribute], which
-// misses the attributes that are packed on SQS or hidden on Kafka. If you receive with your own client, fill in only
-// m.Attributes.
+// Read returns the metadata of a dead letter from any broker. Use it instead of [queue.Message.Attribute], which does
+// not see attributes that are packed on SQS or hidden on Kafka. If you receive messages with your own client, you need
+// to populate only m.Attributes.
 //
-// If an attribute is unreadable, Read returns an error together with all that it could read.
+// If an attribute is malformed, Read returns an error along with the fields that it could parse.
 func Read(m *queue.Message) (Metadata, error) {
 	r := attributeReader{message: m}
 	if receipt, ok := m.Receipt.(hiddenAttributesGetter); ok {
@@ -53,18 +54,20 @@ func Read(m *queue.Message) (Metadata, error) {
 	return l, r.err
 }
 
-// A hiddenAttributesGetter comes from a source that keeps our attributes out of a message,
-// so that no handler sees them.
+// hiddenAttributesGetter is implemented by the receipts of sources that strip claimonce's attributes from a message to
+// hide them from handlers.
 type hiddenAttributesGetter interface{ DeadLetterAttributes() []queue.Attribute }
 
-// An attributeReader collects its errors, so that one bad attribute hides no other.
+// An attributeReader reads dead-letter attributes. It accumulates errors so that one malformed attribute does not
+// prevent the others from being read.
 type attributeReader struct {
 	message *queue.Message
 	packed  jsondecode.OrderedObject
 	err     error
 }
 
-// recordError notes a failure without its cause, which could quote the attribute's value.
+// recordError records that the named attribute is unreadable if err is non-nil. It discards err itself, which could
+// quote the attribute's value.
 func (r *attributeReader) recordError(name string, err error) {
 	if err != nil {
 		r.err = errors.Join(r.err, fmt.Errorf("deadletter: the attribute %s cannot be read", name))
@@ -81,7 +84,8 @@ func (r *attributeReader) unpackAttributes() {
 	r.packed = packed
 }
 
-// text prefers an attribute to its packed copy, as the SQS source does.
+// text returns the value of the named attribute. Like the SQS source, it falls back to the packed copy only if the
+// attribute itself is absent.
 func (r *attributeReader) text(name string) string {
 	value, ok, err := r.message.Attribute(name)
 	if !ok && r.packed.Has(name) {

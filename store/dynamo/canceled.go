@@ -11,11 +11,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file interprets DynamoDB's TransactionCanceledException. A transaction's first write is claimonce's record of
-// the operation, and the others are the application's. DynamoDB gives a reason for each write. The caller must learn
-// whether the record has changed (a conflict), an application's write was rejected, or a retry can help.
+// This file interprets DynamoDB's TransactionCanceledException. The first write in a transaction is the operation's
+// record, and the rest belong to the application. DynamoDB reports a cancellation reason for each write, which shows
+// whether the record has changed (a conflict), an application write was rejected, or a retry may succeed.
 
-// Codes of cancellation reasons, from
+// Cancellation reason codes, from
 // https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_TransactWriteItems.html
 const (
 	reasonNone       = "None"
@@ -27,7 +27,8 @@ const (
 	reasonValidation = "ValidationError"
 )
 
-// CanceledError reports a transaction that wrote nothing, with the most important reason. It wraps the SDK's error.
+// CanceledError reports that DynamoDB canceled a transaction, so nothing was written. It describes the most significant
+// cancellation reason and wraps the SDK's error.
 //
 // It matches [store.ErrRejected] if one of the application's writes was rejected permanently, and
 // [store.ErrMisconfigured] if a write can never be accepted in its present form. It matches neither if a retry may
@@ -35,7 +36,7 @@ const (
 // after a backoff.
 type CanceledError struct {
 	Index   int    // index among the writes given to CompareAndSwapWith; -1 for the record
-	Code    string // as DynamoDB gives it, for example ConditionalCheckFailed
+	Code    string // DynamoDB's reason code, such as ConditionalCheckFailed
 	Message string
 	// Item is the stored item that failed a condition, if the write set ReturnValuesOnConditionCheckFailure. The error
 	// text leaves it out, because it may hold private data.
@@ -74,7 +75,7 @@ func (e *CanceledError) advice() string {
 // Unwrap returns the SDK's error.
 func (e *CanceledError) Unwrap() error { return e.err }
 
-// Is matches the errors of package store that correspond to the reason.
+// Is reports whether the cancellation reason corresponds to target, one of the errors in package store.
 func (e *CanceledError) Is(target error) bool {
 	others := e.Index >= 0
 	tooLarge := e.Code == reasonValidation && isTooLargeMessage(e.Message)
@@ -89,18 +90,19 @@ func (e *CanceledError) Is(target error) bool {
 	return false
 }
 
-// isTooLargeMessage detects DynamoDB's size error, in case it counts differently from itemSize.
+// isTooLargeMessage reports whether message is DynamoDB's item size error. This is a fallback in case itemSize
+// underestimates an item's size.
 func isTooLargeMessage(message string) bool { return strings.Contains(message, "maximum allowed size") }
 
-// handleCanceledTx interprets a canceled transaction. The record's reason decides if it is clear; otherwise the most
-// permanent one does.
+// handleCanceledTx interprets a canceled transaction. If the record's condition failed, it reports a conflict.
+// Otherwise it uses the cancellation reason that a retry is least likely to overcome.
 func (s *Store) handleCanceledTx(
 	ctx context.Context, expect store.Precondition, next *store.Record, err *types.TransactionCanceledException,
 ) (*store.Record, error) {
 	reasons := err.CancellationReasons
 	if len(reasons) > 0 && aws.ToString(reasons[0].Code) == reasonCondition {
 		it := reasons[0].Item
-		if len(it) == 0 { // nothing is stored, or this server returns items only for single writes
+		if len(it) == 0 { // Either there is no record, or this server returns items only outside transactions.
 			var readErr error
 			if it, readErr = s.get(ctx, next.Key.StoreID()); readErr != nil {
 				return nil, readErr
@@ -118,8 +120,8 @@ func (s *Store) handleCanceledTx(
 		Message: aws.ToString(reasons[i].Message), Item: reasons[i].Item, err: err,
 	}
 	if c.Is(store.ErrRejected) {
-		// An earlier attempt may have succeeded, and its effect may be what rejects this retry. When another write is
-		// at fault, the response does not say whether the record's condition was checked.
+		// This retry may have been rejected precisely because an earlier attempt succeeded. Read the record to find
+		// out, since the response does not show whether the record's condition was checked when another write fails.
 		return s.readBackTxOutcome(ctx, expect, next, c)
 	}
 	return nil, c
@@ -137,7 +139,8 @@ func mostPermanentCancelReason(reasons []types.CancellationReason) int {
 	return at
 }
 
-// cancelReasonPermanence ranks a reason. It is 0 for a write that is not at fault.
+// cancelReasonPermanence ranks a cancellation reason: the higher the rank, the less likely a retry is to succeed. It
+// returns 0 for a write that did not cause the cancellation.
 func cancelReasonPermanence(code string) int {
 	const (
 		none = iota
@@ -159,5 +162,5 @@ func cancelReasonPermanence(code string) int {
 	case reasonValidation:
 		return malformed
 	}
-	return backOff // It was throttled, or the code is new.
+	return backOff // The write was throttled, or the code is unrecognized.
 }
