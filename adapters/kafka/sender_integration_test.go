@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// addresses are those of a Kafka for tests: see tests/tools/kafka.
+// addresses returns the test brokers listed in the given environment variable. See tests/tools/kafka.
 func addresses(t *testing.T, variable string) []string {
 	t.Helper()
 	v := os.Getenv(variable)
@@ -44,11 +44,12 @@ func newTopics(t *testing.T, admin *kadm.Client, name string, partitions int32, 
 	t.Helper()
 	for try := 1; ; try++ {
 		_, err := admin.CreateTopic(t.Context(), partitions, -1, configs, name)
-		// A topic that stays is no old one: the client has repeated this request after a slow response.
+		// If the topic still exists on the last try, it is not an old topic being deleted. We created it ourselves, and
+		// the client retried the request after a slow response.
 		if err == nil || try == 50 && errors.Is(err, kerr.TopicAlreadyExists) {
 			return
 		}
-		// The nodes are busy, or still deleting it.
+		// Retry if the brokers are busy or are still deleting an old topic with this name.
 		if try == 50 || !errors.Is(err, kerr.InvalidReplicationFactor) && !errors.Is(err, kerr.TopicAlreadyExists) {
 			t.Fatal(err)
 		}

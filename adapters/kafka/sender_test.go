@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// An office is a sender and its broker, in fake time.
+// An office is a sender connected to a fake broker. It runs on a fake clock.
 type office struct {
 	*broker
 	*kafka.Sender
@@ -29,7 +29,7 @@ type office struct {
 }
 
 func (b *broker) senderConfig() kafka.SenderConfig {
-	// Not compressed, so that a fault can look into it.
+	// Disable compression so that injected faults can inspect the records.
 	return kafka.SenderConfig{
 		Brokers: b.ListenAddrs(),
 		Options: append([]kgo.Opt{kgo.ProducerBatchCompression(kgo.NoCompression())}, b.options...),
@@ -53,7 +53,7 @@ func inOffice(t *testing.T, f func(t *testing.T, x *office), opts ...kfake.Opt) 
 	})
 }
 
-// sent are the records of a topic.
+// sent returns all records in the topic.
 func (o *office) sent(topic string) []*kgo.Record {
 	o.t.Helper()
 	all, err := o.read(o.t.Context(), topic)
@@ -118,7 +118,8 @@ func TestOutboxMessageCarriesKeyTenantAndTime(t *testing.T) {
 	}
 }
 
-// Copies of one message meet in one partition, whoever sends them, so that a consumer takes them one after the other.
+// Duplicates of a message go to the same partition, even from different senders, so that they are consumed
+// sequentially.
 func TestSenderKeepsCopiesAndGroupsInOnePartition(t *testing.T) {
 	t.Parallel()
 	inOffice(t, func(t *testing.T, x *office) {
@@ -152,7 +153,8 @@ func TestSenderKeepsCopiesAndGroupsInOnePartition(t *testing.T) {
 	})
 }
 
-// Records with one key run in order. A stuck message must not hold up another tenant's message with the same key.
+// Records with the same record key are processed in order. If tenants shared record keys, one tenant's stuck message
+// could block another tenant's.
 func TestSenderGivesEachTenantsKeyItsOwnRecordKey(t *testing.T) {
 	t.Parallel()
 	inOffice(t, func(t *testing.T, x *office) {
@@ -228,14 +230,14 @@ func TestSenderChecksBeforeItSends(t *testing.T) {
 	})
 }
 
-// What Check lets pass arrives, up to the last byte.
+// Even the largest message that passes Validate can be sent.
 func TestSenderSendsWhatItsCheckAccepts(t *testing.T) {
 	t.Parallel()
 	inOffice(t, func(t *testing.T, x *office) {
 		o := outboxMessage("a", "", 1)
 		o.Key = strings.Repeat("k", 255)
 		low, high := 0, 1_000_000
-		for low < high { // the largest body
+		for low < high { // Binary search for the largest valid body.
 			o.Body = basetest.IncompressibleBytes(low + (high-low+1)/2)
 			if x.Validate(outboxBatch(o)) == nil {
 				low = len(o.Body)

@@ -19,8 +19,8 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// A worker is told to stop while it polls and handlers run that honor their context. No attempt is
-// burnt, and the next worker has all at once.
+// A worker shuts down while it is polling and its handlers are running. The handlers respect cancellation, so no
+// attempts are used up, and the next worker can process all the records immediately.
 func TestStopBurnsNoAttempts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -48,7 +48,7 @@ func TestStopBurnsNoAttempts(t *testing.T) {
 	})
 }
 
-// A stop gives handlers their time, and what they did is committed.
+// On shutdown, running handlers get time to finish, and the offsets of their records are committed.
 func TestStopLetsHandlersEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -68,12 +68,12 @@ func TestStopLetsHandlersEnd(t *testing.T) {
 	})
 }
 
-// Order holds over attempts that fail, and over workers that come and go.
+// Ordering is preserved across failed attempts and while workers join and leave the group.
 func TestOrder(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		order kafka.Order
-		keys  int // that are in order, each by itself; 0: none is
+		keys  int // independently ordered sequences per partition; 0 means unordered
 	}{"key": {kafka.OrderKey, 3}, "partition": {kafka.OrderPartition, 1}, "none": {kafka.OrderNone, 0}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -134,7 +134,7 @@ func nothing(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result,
 	return dedupe.Result{}, nil
 }
 
-// A value that is null is neither empty nor the text null, to handlers, fingerprints and dead letters.
+// Handlers, fingerprints and dead letters all distinguish a null value from an empty value and from the string "null".
 // Reported elsewhere: a null value crashed decoders, or turned into "" or "null".
 // https://github.com/segmentio/kafka-go/issues/659
 func TestNullValues(t *testing.T) {
@@ -153,7 +153,7 @@ func TestNullValues(t *testing.T) {
 		x.produce(null, empty, text)
 		x.await("they are done", time.Minute, func() bool { return x.committed()[0] == 3 })
 		x.once(3)
-		// The same keys with each other's values are other requests.
+		// Reuse the keys with the values swapped. Each record must count as a different request.
 		again := []*kgo.Record{job("", "null", 0), job("", "empty", 0), job("", "text", 0)}
 		again[0].Value, again[1].Value, again[2].Value = []byte{}, []byte("null"), nil
 		x.produce(again...)
@@ -172,7 +172,7 @@ func TestNullValues(t *testing.T) {
 	})
 }
 
-// Attempts are bounded, over restarts too, and meanwhile other keys go on.
+// MaxAttempts applies across restarts, and a failing record does not block other keys.
 // Reported elsewhere: a failing handler was retried forever. https://github.com/it-at-m/zammad-ai/issues/173
 func TestAttemptsAreBounded(t *testing.T) {
 	t.Parallel()
@@ -203,7 +203,7 @@ func TestAttemptsAreBounded(t *testing.T) {
 	})
 }
 
-// An empty value, a record without a key, and a stub that was moved back all look a little like a tombstone.
+// An empty value, a null value without a key, and a redriven stub all resemble tombstones, but must not be skipped.
 func TestOnlyATombstoneIsSkipped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// onTwoTopics runs f with a team that reads "jobs" and "more", and has a Retry topic.
+// onTwoTopics runs f with a fixture that consumes the topics "jobs" and "more" and has a Retry topic.
 func onTwoTopics(t *testing.T, f func(t *testing.T, x *team)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -37,8 +37,8 @@ func (x *team) produceTo(topic string, records ...*kgo.Record) {
 	x.produce(records...)
 }
 
-// failOnce makes each first attempt wait in the Retry topic, and ends the second one with err.
-// It returns a function that lists all attempts as "key topic record-key".
+// failOnce installs a handler that sends each record to the Retry topic on the first attempt and returns err on the
+// second. The returned function lists all attempts in the form "key topic record-key".
 func (x *team) failOnce(err error) (attempts func() []string) {
 	var all []string
 	x.handle = func(_ context.Context, op *dedupe.Operation, m *queue.Message) error {
@@ -86,7 +86,8 @@ func TestRetriesAndDeadLettersKeepTheirFirstTopic(t *testing.T) {
 	})
 }
 
-// A redrive trusts the dead letter's source, so a forged one would reach a topic that the producer may not write to.
+// A redrive trusts the dead letter's source header. By forging that header, a producer could get a record into a topic
+// that it has no permission to write to.
 func TestProducerCannotChooseTheTopicOfItsDeadLetter(t *testing.T) {
 	t.Parallel()
 	for claimed, want := range map[string]string{"payouts/0/7": "mails/0/9", "mails/0/7": "mails/0/7"} {
@@ -114,7 +115,8 @@ func TestTopicsOfOneOperationShareTheirKeys(t *testing.T) {
 	})
 }
 
-// leaveARetryOfMore leaves a retry from the topic "more" to a worker that reads only "jobs", and lets it fall due.
+// leaveARetryOfMore schedules a retry of a record from the topic "more", replaces the worker with one that consumes
+// only "jobs", and waits until the retry is overdue.
 func (x *team) leaveARetryOfMore() (attempts func() []string, narrow *member) {
 	x.t.Helper()
 	attempts = x.failOnce(nil)

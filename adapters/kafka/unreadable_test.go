@@ -21,10 +21,10 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// smallLimit replaces the default of 64 MiB, to keep the tests cheap.
+// smallLimit replaces the default decompression limit of 64 MiB, so that the tests need less data.
 const smallLimit = 64 << 10
 
-// sendBatch sends the records as one batch, compressed with gzip unless the options say otherwise.
+// sendBatch sends the records as one batch, compressed with gzip unless opts overrides it.
 func (x *team) sendBatch(records []*kgo.Record, opts ...kgo.Opt) {
 	x.t.Helper()
 	client, err := kgo.NewClient(append(append([]kgo.Opt{
@@ -45,7 +45,7 @@ func (x *team) sendBatch(records []*kgo.Record, opts ...kgo.Opt) {
 	}
 }
 
-// zeros are n valid jobs whose values compress very well.
+// zeros returns n valid jobs with highly compressible values.
 func zeros(n, size int) (all []*kgo.Record) {
 	for i := range n {
 		r := job("", "zeros-"+strconv.Itoa(i), 0)
@@ -63,7 +63,8 @@ func (corruptCompressor) Compress(*bytes.Buffer, []byte, ...kgo.CompressFlag) ([
 	return []byte("this is no gzip"), kgo.CodecGzip
 }
 
-// passesUnreadable sends two unreadable batches of three records, one between good jobs and one at the end.
+// passesUnreadable sends two unreadable batches of three records, one between valid jobs and one at the end. It checks
+// that the worker dead-letters a stub for each batch and moves past it.
 func (x *team) passesUnreadable(size int, opts ...kgo.Opt) {
 	x.t.Helper()
 	x.produce(job("a", "before", 0))
@@ -100,7 +101,8 @@ func TestUnreadableBatchBecomesAStub(t *testing.T) {
 	})
 }
 
-// Without its stub, a batch is not passed: a worker with a higher limit still runs all its records.
+// An unreadable batch is not skipped until its stub is in the dead-letter topic. Until then, a worker with a higher
+// decompression limit can still process all of its records.
 func TestBatchWaitsForItsStub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -157,7 +159,8 @@ func TestManyLargeBatchesDoNotFillTheMemory(t *testing.T) {
 	})
 }
 
-// The client reports only once that it got no committed offset, and never reads that partition.
+// If the client fails to fetch a partition's committed offset, it reports the error only once and never consumes the
+// partition, so Health must keep reporting it.
 func TestPartitionWithoutItsOffsetStaysInHealth(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -174,7 +177,7 @@ func TestPartitionWithoutItsOffsetStaysInHealth(t *testing.T) {
 	})
 }
 
-// A program that uses the source without a consumer may ack the record that stands for the batch.
+// A program that uses the source directly, without a consumer, may ack the placeholder record of an unreadable batch.
 func TestAckOfABatchWritesItsStub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

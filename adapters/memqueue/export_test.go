@@ -7,19 +7,19 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Ack is short for Settle.
+// Ack calls Settle with [queue.Acked].
 func (s *source) Ack(ctx context.Context, m *queue.Message) error {
 	_, err := s.Settle(ctx, m, queue.Settlement{Disposition: queue.Acked})
 	return err
 }
 
-// Nack is short for Settle.
+// Nack calls Settle with [queue.Nacked].
 func (s *source) Nack(ctx context.Context, m *queue.Message, delay time.Duration) error {
 	_, err := s.Settle(ctx, m, queue.Settlement{Disposition: queue.Nacked, Delay: delay})
 	return err
 }
 
-// DeadLetter is short for Settle.
+// DeadLetter calls Settle with [queue.DeadLettered].
 func (s *source) DeadLetter(ctx context.Context, m *queue.Message, d queue.Settlement) error {
 	d.Disposition = queue.DeadLettered
 	_, err := s.Settle(ctx, m, d)
@@ -28,5 +28,5 @@ func (s *source) DeadLetter(ctx context.Context, m *queue.Message, d queue.Settl
 
 type Source = source
 
-// Open is [Queue.Source] with the short forms above.
-func (q *Queue) Open() *Source { return q.Source().(*source) } //nolint:forcetypeassert // It makes no other.
+// Open is like [Queue.Source] but returns the concrete type, so that tests can call the helpers above.
+func (q *Queue) Open() *Source { return q.Source().(*source) } //nolint:forcetypeassert // Always a *source.

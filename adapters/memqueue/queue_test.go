@@ -59,7 +59,8 @@ func TestAReceiptOfAnotherQueueSettlesNothing(t *testing.T) {
 	if err := b.Ack(t.Context(), take(t, b, 2)[1]); err != nil {
 		t.Fatal(err)
 	}
-	for _, m := range take(t, one.Open(), 2) { // of the first there is the same id here, of the second none
+	// The second queue still has a message with the first id, but none with the second.
+	for _, m := range take(t, one.Open(), 2) {
 		for what, err := range map[string]error{
 			"ack": b.Ack(t.Context(), m), "nack": b.Nack(t.Context(), m, 0), "extend": b.Extend(t.Context(), m),
 			"dead letter": b.DeadLetter(t.Context(), m, queue.Settlement{}),
@@ -136,7 +137,7 @@ func TestCloseWakesAWorkerThatWaits(t *testing.T) {
 	})
 }
 
-// What a worker held too long and another has by now stays with the other when the first one closes.
+// Closing a source does not release a message that timed out and has since been received by another source.
 func TestCloseLeavesWhatWasTakenOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := memqueue.New(memqueue.Config{VisibilityTimeout: 10 * time.Second})

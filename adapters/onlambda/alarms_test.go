@@ -21,7 +21,8 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// A site is a function as the Terraform module deploys it: with a mapping, a schedule and all alarms.
+// A site simulates what the Terraform module deploys: a function, its event source mapping, its schedule and all
+// alarms.
 type site struct {
 	*harness
 
@@ -31,7 +32,7 @@ type site struct {
 	queue   alarmtest.SQSMetricsPublisher
 	sent    int
 
-	traffic               func(minute int) []string // the refunds that are sent in each minute
+	traffic               func(minute int) []string // returns the ids of the refunds to send in the given minute
 	noMapping, noSchedule bool
 }
 
@@ -45,13 +46,13 @@ func newSite(t *testing.T, h *harness) *site {
 		queue:   alarmtest.SQSMetricsPublisher{Server: h.server, Name: h.name, DeadLetters: h.dead},
 		traffic: every(2),
 	}
-	// These two are tickets.
+	// The two excluded alarms open tickets instead of paging.
 	maps.Copy(s.alarms, alarmtest.ReadTerraformAlarms(t, "alarms.tf", "throttled", "dead_letters"))
 	s.f = h.process()
 	return s
 }
 
-// every sends a refund every few minutes, from the first minute on.
+// every returns a traffic pattern that sends one refund at the given interval, starting at minute 0.
 func every(minutes int) func(int) []string {
 	return func(minute int) []string {
 		if minute%minutes != 0 {
@@ -61,7 +62,7 @@ func every(minutes int) func(int) []string {
 	}
 }
 
-// deploy starts a new process with further changes to the settings.
+// deploy applies change on top of the current configuration and starts a new process.
 func (s *site) deploy(change func(*consumer.Config)) {
 	before := s.change
 	s.change = func(c *consumer.Config) {
@@ -71,7 +72,7 @@ func (s *site) deploy(change func(*consumer.Config)) {
 	s.f = s.process()
 }
 
-// run returns the alarms that have fired in the given number of minutes.
+// run simulates the given number of minutes and returns the alarms that fired.
 func (s *site) run(minutes int) (fired []string) {
 	began := time.Now()
 	for minute := range minutes {
@@ -111,7 +112,7 @@ func failWith(err error) func(context.Context, string) error {
 	return func(context.Context, string) error { return err }
 }
 
-// sendsReceipts makes each refund send a message.
+// sendsReceipts configures each refund to send a receipt through the outbox.
 func (s *site) sendsReceipts(c *consumer.Config) {
 	receipts, _ := s.makeQueue("receipts", nil)
 	c.Dedupe.Sender = sqs.NewSender(sqs.SenderConfig{Client: s.client})
@@ -121,7 +122,7 @@ func (s *site) sendsReceipts(c *consumer.Config) {
 	})
 }
 
-// An incident begins on a healthy site. Its alarms must page within 30 minutes.
+// An incident is a failure injected into a healthy deployment. The listed alarms must fire within 30 minutes.
 type incident struct {
 	begin  func(*site)
 	alarms string

@@ -29,7 +29,7 @@ import (
 
 var errBank = errors.New("the bank says no to secret-iban")
 
-// once fails the first call for one refund.
+// once returns a hook that fails with err the first time it is called for the given refund.
 func once(id string, err error) func(context.Context, string) error {
 	var first sync.Once
 	return func(_ context.Context, got string) (failure error) {
@@ -189,7 +189,7 @@ func TestConcurrentInvocationsShareAProcess(t *testing.T) {
 	})
 }
 
-// hidden has only the methods that all sources have.
+// hidden wraps a source and exposes only the methods of queue.Source.
 type hidden struct{ queue.Source }
 
 func TestAMisconfigurationSaysWhatToDoAndLosesNothing(t *testing.T) {
@@ -252,8 +252,8 @@ func TestAnImportedKeyIsNotPaid(t *testing.T) {
 	})
 }
 
-// A schedule runs a worker for 45 s, and its last poll ends with the minute. After an outage, a message must not keep
-// returning into that poll.
+// A scheduled worker runs for 45 s, but its last long poll stays open until the 60 s mark. After an outage, a message
+// must not keep being redelivered to that last poll, when the worker is already shutting down.
 func TestAWorkerOnAScheduleFinishesAfterAnOutage(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()

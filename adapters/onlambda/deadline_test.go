@@ -36,7 +36,7 @@ func TestTheDeadlineLeavesNoUnknownOutcome(t *testing.T) {
 	}
 }
 
-// A quick handler does not show how long the next one takes.
+// Even if all handlers so far were fast, the next one may be slow.
 func TestNoHandlerStartsInTheLastThird(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds.fifo", func(t *testing.T, h *harness) {
@@ -79,7 +79,7 @@ func TestAShortTimeoutIsRejectedWithAdvice(t *testing.T) {
 func TestWhatOutlivesItsInvocationEndsTheProcess(t *testing.T) {
 	t.Parallel()
 	for _, who := range []string{"handler", "lookup function", "scheduled run's lookup function"} {
-		// With a short limit, the consumer gives up before the function does.
+		// With the short limit, the consumer's own timeout expires before the invocation's deadline.
 		for _, limit := range []time.Duration{time.Second, time.Minute} {
 			inBubble(t, "refunds", func(t *testing.T, h *harness) {
 				frozen, flushes := make(chan struct{}), 0
@@ -107,7 +107,7 @@ func TestWhatOutlivesItsInvocationEndsTheProcess(t *testing.T) {
 	}
 }
 
-// goroutines counts those of the test's bubble.
+// goroutines returns the number of goroutines in the current synctest bubble.
 func goroutines() int {
 	synctest.Wait()
 	stacks := make([]byte, 8<<20)
@@ -175,7 +175,8 @@ func TestAFlushThatHangsFailsTheInvocationInTime(t *testing.T) {
 	})
 }
 
-// hangFor lets the call of one refund never respond. It returns when its context ends, as the guide asks.
+// hangFor makes the payment for the given refund hang. The call returns once its context is done, as the guide
+// requires.
 func (h *harness) hangFor(slow string) (runs *int) {
 	runs = new(int)
 	h.allowReceives("100")
@@ -228,7 +229,7 @@ func TestAHandlerThatStartedLateKeepsItsAttempt(t *testing.T) {
 	})
 }
 
-// Each return of the head uses up a receive of the messages behind it too.
+// Each redelivery of the first message in a FIFO group also raises the receive count of the messages behind it.
 func TestAHeadThatIsAlwaysUnavailableTakesNoFollowerToTheDeadLetters(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds.fifo", func(_ *testing.T, h *harness) {

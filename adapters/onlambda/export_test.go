@@ -8,8 +8,8 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 )
 
-// Exiting is [SQS] with a stand-in for the end of the process. It prints its metrics to out, as the function
-// claimonce-refunds.
+// Exiting is like [SQS] but calls exit instead of terminating the process. It writes metrics to out under the function
+// name claimonce-refunds.
 func Exiting(
 	exit func(error), out io.Writer, cfg consumer.Config, flush ...func(context.Context) error,
 ) func(context.Context, json.RawMessage) error {

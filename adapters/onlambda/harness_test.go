@@ -34,7 +34,7 @@ import (
 
 func TestMain(m *testing.M) {
 	basetest.ReduceGC()
-	_ = os.Unsetenv("AWS_LAMBDA_FUNCTION_NAME") // With it, the examples would also print metrics.
+	_ = os.Unsetenv("AWS_LAMBDA_FUNCTION_NAME") // If it were set, the examples would also print metrics.
 	m.Run()
 }
 
@@ -50,8 +50,8 @@ type refund struct {
 
 type function = func(context.Context, json.RawMessage) error
 
-// A harness has a queue with maxReceiveCount 5 and the visibility timeout that AWS advises,
-// and a bank that ignores keys.
+// A harness provides a queue and a fake bank that ignores idempotency keys. The queue has a maxReceiveCount of 5 and
+// the visibility timeout that AWS recommends.
 type harness struct {
 	t                    *testing.T
 	server               *awstest.Server
@@ -121,12 +121,12 @@ func (h *harness) config() consumer.Config {
 	return cfg
 }
 
-// process is a cold start.
+// process simulates a cold start and returns the Lambda handler of the new process.
 func (h *harness) process() function {
 	return onlambda.Exiting(func(error) { h.exits.Add(1) }, &h.stdout, h.config(), h.flush...)
 }
 
-// refund is the Call as the step of a longer handler.
+// refund wraps pay in a step, for handlers that do more than make the payment.
 func (h *harness) refund(ctx context.Context, op *dedupe.Operation, in refund) (string, error) {
 	return dedupe.Step(ctx, op, "refund", func(ctx context.Context, key string) (string, error) {
 		return h.pay(ctx, key, in)
@@ -162,7 +162,7 @@ func numbered(n int) (ids []string) {
 	return ids
 }
 
-// send puts all refunds of a FIFO queue into one group.
+// send enqueues a refund for each id. On a FIFO queue, they all share one message group.
 func (h *harness) send(ids ...string) {
 	for _, id := range ids {
 		in := &awssqs.SendMessageInput{QueueUrl: &h.url, MessageBody: aws.String(`{"id":"` + id + `"}`)}
@@ -187,7 +187,8 @@ func (h *harness) state(id string) store.State {
 	return must(h.config().Store.Load(h.t.Context(), store.Key{Operation: "refund", ID: id})).State
 }
 
-// wantPaid also wants an empty queue. The order counts only on a FIFO queue.
+// wantPaid checks that exactly the given refunds were paid, that the queue is empty, and that the number of dead
+// letters matches. It checks the order of payments only on a FIFO queue.
 func (h *harness) wantPaid(deadLetters int, ids ...string) {
 	h.t.Helper()
 	got := h.payments()
@@ -210,16 +211,16 @@ func wantError(t *testing.T, err error, text string) {
 	}
 }
 
-// A mapping is a model of Lambda's poller.
+// A mapping configures a simulated event source mapping, which is Lambda's SQS poller.
 // https://docs.aws.amazon.com/lambda/latest/dg/services-sqs-errorhandling.html
 type mapping struct {
-	size    int           // default 10
-	window  time.Duration // how long it gathers a batch that is not full
-	partial bool          // ReportBatchItemFailures
-	cold    bool          // Each invocation gets a new process.
+	size    int           // batch size; defaults to 10
+	window  time.Duration // how long to wait for a batch to fill
+	partial bool          // whether ReportBatchItemFailures is enabled
+	cold    bool          // whether each invocation gets a new process
 }
 
-// poll runs until the queue is empty, and returns the number of invocations.
+// poll delivers batches until the queue is empty, and returns the number of invocations.
 func (h *harness) poll(m mapping) (invocations int) {
 	f, end := h.process(), time.Now().Add(24*time.Hour)
 	for time.Now().Before(end) {
@@ -271,7 +272,8 @@ func (h *harness) receive(n int) (batch []types.Message) {
 	return batch
 }
 
-// deliver deletes nothing after a failure. After a success it deletes all, except those that a partial response names.
+// deliver invokes f with the batch. If the invocation succeeds, it deletes all messages except those listed in a
+// partial batch response. If the invocation fails, it deletes nothing.
 func (h *harness) deliver(m mapping, f function, batch []types.Message) {
 	if h.invoke(f, h.event(batch)) != nil {
 		return
@@ -289,7 +291,7 @@ func (h *harness) deliver(m mapping, f function, batch []types.Message) {
 	}
 }
 
-// event spells a batch as Lambda does.
+// event encodes a batch as a Lambda SQS event.
 func (h *harness) event(batch []types.Message) string {
 	type object = map[string]any
 	var records []object

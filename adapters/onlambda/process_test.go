@@ -17,7 +17,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Handlers often wrap a client that takes no context in this way.
+// The handler runs its step in a goroutine and stops waiting on cancellation. This is a common way to wrap a client
+// that does not accept a context.
 func TestAStepThatOutlivesItsHandlerEndsTheProcess(t *testing.T) {
 	t.Parallel()
 	for late, exits := range map[time.Duration]int32{time.Hour: 1, time.Second: 0} {
@@ -121,7 +122,7 @@ func TestAnOverrunLetsTheOtherInvocationsOfItsProcessFinish(t *testing.T) {
 	}
 }
 
-// silence lets the calls of a service hang from now on.
+// silence makes all subsequent calls to the service hang.
 func (h *harness) silence(service string) {
 	h.server.Inject(awstest.Fault{
 		Match:  func(c awstest.Call) bool { return c.Service == service },
@@ -129,7 +130,7 @@ func (h *harness) silence(service string) {
 	})
 }
 
-// invokeInSilence wants the invocation to end all of its calls, and the process to live on.
+// invokeInSilence invokes f and checks that it neither leaks a goroutine nor exits the process.
 func (h *harness) invokeInSilence(f function, event string) error {
 	h.t.Helper()
 	before := goroutines()
@@ -144,7 +145,7 @@ func TestASilentSQSIsNamedAndEndsNoProcess(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		warm   bool
-		age    time.Duration // of the batch; an old one is hidden anew
+		age    time.Duration // age of the batch; an old batch has its visibility timeout extended
 		result error
 		want   string
 	}{
@@ -181,7 +182,7 @@ func TestASilentSQSIsNamedAndEndsNoProcess(t *testing.T) {
 
 func TestASilentStoreEndsNoProcess(t *testing.T) {
 	t.Parallel()
-	// A handler that is slow to stop leaves its outcome less time.
+	// A handler that returns late leaves less time to store its outcome.
 	for name, runs := range map[string]time.Duration{"at once": 0, "late": timeout - 4*time.Second} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -198,7 +199,7 @@ func TestASilentStoreEndsNoProcess(t *testing.T) {
 	}
 }
 
-// silentBlobs is a blob store whose writes never respond.
+// silentBlobs is a blob store whose writes hang until they are canceled.
 type silentBlobs struct{ results.BlobStore }
 
 func (silentBlobs) CheckAtStartup(context.Context) error { return nil }

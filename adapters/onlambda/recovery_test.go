@@ -27,7 +27,7 @@ func (h *harness) breakTable(f awstest.Fault, while func() bool) {
 	h.server.Inject(f)
 }
 
-// A checkedStore has a check without a timeout of its own.
+// A checkedStore has a Check method with no timeout of its own, so the check hangs while the store is down.
 type checkedStore struct {
 	*memstore.Store
 
@@ -126,7 +126,7 @@ func TestARedeliveryLooksUpOnceMaxLatencyHasPassed(t *testing.T) {
 			} else {
 				h.before = once("a", errBank)
 			}
-			h.allowReceives("100") // Near the limit, the wait would be stretched.
+			h.allowReceives("100") // Close to maxReceiveCount, the retry delay would be longer.
 			began, resolved := time.Now(), 0
 			h.change = func(c *consumer.Config) {
 				c.Reconciler.Observe = func(context.Context, reconcile.Event) { resolved++ }
@@ -157,21 +157,22 @@ func TestAnEarlyDuplicateDoesNoLookup(t *testing.T) {
 	})
 }
 
-// die leaves the records of a function that paid and died. Their messages never come back.
+// die simulates a function that pays the given refunds and crashes before recording the outcomes. The messages are
+// never redelivered.
 func (h *harness) die(records store.Store, ids ...string) {
 	cfg := h.config()
 	cfg.Store = deadStore(func() store.Store { return records })
 	for _, id := range ids {
 		h.send(id)
 		batch := h.receive(1)
-		_ = h.invoke(onlambda.Exiting(func(error) {}, &h.stdout, cfg), h.event(batch)) // It cannot record the outcome.
+		_ = h.invoke(onlambda.Exiting(func(error) {}, &h.stdout, cfg), h.event(batch)) // Storing the outcome fails.
 		must(h.client.DeleteMessage(h.t.Context(),
 			&awssqs.DeleteMessageInput{QueueUrl: &h.url, ReceiptHandle: batch[0].ReceiptHandle}))
 	}
 	<-time.After(10 * time.Minute)
 }
 
-// A deadStore records the end of no step and of no run.
+// A deadStore fails every write that would record the outcome of a step or a run.
 type deadStore func() store.Store
 
 func (s deadStore) Describe() store.Capabilities { return store.Capabilities{List: s.List} }
@@ -218,14 +219,14 @@ func TestAScheduledRunFindsRecordsWhoseMessageIsGone(t *testing.T) {
 
 func TestShortScheduledRunsCoverALargeTable(t *testing.T) {
 	t.Parallel()
-	for _, every := range []time.Duration{time.Second, time.Minute} { // one segment, and four
+	for _, every := range []time.Duration{time.Second, time.Minute} { // one and four scan segments, respectively
 		inBubble(t, "refunds", func(t *testing.T, h *harness) {
 			records, ids := memstore.New(), numbered(100)
 			h.change = func(c *consumer.Config) {
 				c.Store, c.Reconciler.ScanRate, c.Reconciler.ScanInterval = records, 1, every
 			}
 			h.die(records, ids...)
-			for range 8 { // Each reads 16 records.
+			for range 8 { // Each run reads 16 records.
 				if err := h.invoke(h.process(), schedule); err != nil {
 					t.Fatal(err)
 				}
@@ -256,7 +257,8 @@ func (h *harness) allowReceives(n string) {
 	}))
 }
 
-// The last refund of the group returns twice without a run. Those receives are no sign of a long outage.
+// The last refund in the group is returned to the queue twice before it first runs. Its higher receive count must not
+// be mistaken for a long outage.
 func TestAQueueWithManyReceivesRetriesSoonAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	down := dedupe.Unavailable(errBank)
@@ -313,7 +315,8 @@ func TestSpareReceivesShortenTheWaitForTheStore(t *testing.T) {
 	}
 }
 
-// leaveUnknown makes the function of another source pay the refund "a", and lose the response. Its message is gone.
+// leaveUnknown simulates a function in another reconcile group that pays the refund "a" but never records the outcome.
+// The refund's message is deleted.
 func (h *harness) leaveUnknown(source string) {
 	h.change = func(c *consumer.Config) { c.Dedupe.ReconcileGroup = source }
 	h.die(h.config().Store, "a")

@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// addMails puts a route for mails in front of the harness's refunds, whose route has the lookup function.
+// addMails configures two routes: one for emails, followed by one for refunds. Only the refund route has a lookup
+// function.
 func (h *harness) addMails(workers int, send func(context.Context, refund) error) {
 	h.change = func(c *consumer.Config) {
 		c.Routes = []consumer.Route{
@@ -33,7 +34,7 @@ func (h *harness) sendOfType(name string, ids ...string) {
 	}
 }
 
-// A mailer takes a second for each mail.
+// A mailer takes one second to send each email.
 type mailer struct {
 	mu                           sync.Mutex
 	sent, running, maxConcurrent int
@@ -109,7 +110,7 @@ func TestARouteKeepsItsLimitInsideABatch(t *testing.T) {
 	})
 }
 
-// An invocation holds nothing, so the mails that do not fit go back to the queue.
+// Messages cannot be held between invocations, so emails that do not get to run in time return to the queue.
 func TestMessagesBeyondARoutesLimitComeBackAndAreNoDeadLetters(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "jobs", func(t *testing.T, h *harness) {

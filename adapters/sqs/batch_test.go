@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A stand stands between the SDK and the server and handles deletes by itself: what other servers, or AWS on a bad day,
-// say.
+// A stand is an HTTP client that intercepts DeleteMessageBatch calls and returns canned responses. It simulates other
+// SQS implementations, or a misbehaving AWS.
 type stand struct {
 	base    sqs.HTTPClient
 	status  int
@@ -44,7 +44,7 @@ func (s *stand) Do(r *http.Request) (*http.Response, error) {
 	}, nil
 }
 
-// responded opens a source behind such a client and receives one message.
+// responded opens a source that uses the given HTTP client, then sends and receives one message.
 func (h *harness) responded(a *stand) (*adapter.Source, *queue.Message) {
 	h.t.Helper()
 	a.base = h.server.Client()
@@ -56,7 +56,7 @@ func (h *harness) responded(a *stand) (*adapter.Source, *queue.Message) {
 
 type object = map[string]any
 
-// A delete counts once it is confirmed, not when nothing is said against it.
+// A delete succeeds only if the response confirms it. The absence of an error is not enough.
 func TestUnconfirmedDeleteIsSentAgain(t *testing.T) {
 	for _, silent := range []object{
 		{},
@@ -91,7 +91,7 @@ func TestUnconfirmedDeleteIsSentAgain(t *testing.T) {
 	}
 }
 
-// Throttling is reported as the sender's fault, but passes.
+// SQS reports throttling with SenderFault set, even though the error is transient.
 func TestThrottledEntryIsSentAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		a := &stand{status: http.StatusOK}
@@ -110,7 +110,7 @@ func TestThrottledEntryIsSentAgain(t *testing.T) {
 	})
 }
 
-// Who reads a receipt handle in a log could delete the message.
+// Anyone who finds a receipt handle in a log could use it to delete the message.
 func TestErrorsDoNotShowTheHandle(t *testing.T) {
 	for _, status := range []int{http.StatusOK, http.StatusBadRequest} {
 		inBubble(t, func(t *testing.T, h *harness) {

@@ -67,7 +67,7 @@ func TestCloseGivesBackWhatWasExtended(t *testing.T) {
 	})
 }
 
-// What is no longer held is somebody else's.
+// Once a message's visibility timeout has expired, another worker may hold it, so Close must not requeue it.
 func TestCloseLeavesWhatWasLost(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s, other := h.open(adapter.Config{}), h.open(adapter.Config{})
@@ -86,7 +86,7 @@ func TestCloseLeavesWhatWasLost(t *testing.T) {
 	})
 }
 
-// Acks that were taken before the close are sent.
+// Close sends any acks that are still pending.
 func TestCloseFlushes(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{}).Gathering(time.Hour)
@@ -110,7 +110,7 @@ func TestCloseFlushes(t *testing.T) {
 	})
 }
 
-// A message whose delete is under way is not given back: another worker would run it again.
+// Close does not requeue a message that is being deleted, because another worker would run it again.
 func TestCloseGivesNothingBackThatIsBeingDeleted(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s, other := h.open(adapter.Config{}), h.open(adapter.Config{})
@@ -140,7 +140,7 @@ func TestCloseGivesNothingBackThatIsBeingDeleted(t *testing.T) {
 	})
 }
 
-// Close waits for a running poll and requeues its messages. The poll began a second earlier.
+// Close waits for an in-flight poll and requeues its messages. In each case, the poll starts one second before Close.
 func TestCloseWaitsForThePoll(t *testing.T) {
 	for _, c := range []struct {
 		wait, latency, want time.Duration
@@ -148,7 +148,7 @@ func TestCloseWaitsForThePoll(t *testing.T) {
 	}{
 		{0, 500 * time.Millisecond, 500 * time.Millisecond, false},
 		{0, 21 * time.Second, 21 * time.Second, false},
-		{0, 25 * time.Second, 22 * time.Second, true}, // it was cut, and the client cannot know of the message
+		{0, 25 * time.Second, 22 * time.Second, true}, // The poll is aborted, so the client never sees the message.
 		{2 * time.Second, 10 * time.Second, 4 * time.Second, true},
 	} {
 		inBubble(t, func(t *testing.T, h *harness) {
@@ -168,7 +168,7 @@ func TestCloseWaitsForThePoll(t *testing.T) {
 	}
 }
 
-// A broken network costs no more than the context that close is given, and nothing is left running some time after.
+// Even if the network hangs, Close returns by its context's deadline, and all goroutines eventually exit.
 func TestCloseIsBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
@@ -178,7 +178,7 @@ func TestCloseIsBounded(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 		before := time.Now()
-		_ = s.Close(ctx) // it may report the end of its context, or that a message could not be given back
+		_ = s.Close(ctx) // Either a context error or a requeue error is acceptable.
 		if got := time.Since(before); got > 3*time.Second {
 			t.Errorf("close took %v, want no more than its context", got)
 		}
@@ -204,7 +204,7 @@ func TestFailureToGiveBackIsLogged(t *testing.T) {
 	})
 }
 
-// Before its first poll a source asks for the queue's settings: a close ends that too.
+// A source fetches the queue's settings before its first poll. Close must interrupt that call too.
 func TestCloseEndsAReceiveThatAsksForTheSettings(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})

@@ -197,14 +197,14 @@ func TestBoundsThemselvesAreTaken(t *testing.T) {
 	if _, err := adapter.New(slow, goodURL, adapter.Config{}); err != nil {
 		t.Error(err)
 	}
-	// A client with an endpoint of its own sends there, whatever the URL says.
+	// A client with a custom endpoint sends all requests there, so the region in the queue URL does not matter.
 	_, err := adapter.New(client, "https://sqs.us-west-2.amazonaws.com/123456789012/refunds", adapter.Config{})
 	if err != nil {
 		t.Error(err)
 	}
 }
 
-// counting counts the requests that pass.
+// counting is an HTTP client that counts its requests.
 type counting struct {
 	*http.Client
 

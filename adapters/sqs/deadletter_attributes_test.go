@@ -27,7 +27,7 @@ func value(kind, v string) types.MessageAttributeValue {
 	return types.MessageAttributeValue{DataType: &kind, StringValue: &v}
 }
 
-// told is what attributes say, in one text.
+// told formats attributes as sorted lines, for comparisons and failure messages.
 func told(attrs values) string {
 	var all []string
 	for name, a := range attrs {
@@ -37,7 +37,8 @@ func told(attrs values) string {
 	return strings.Join(sorted(all), "\n")
 }
 
-// ten attributes, of which least is the shortest one that is not needed to tell the operation.
+// ten returns ten attributes. The one named by least is meant to be chosen for packing, as the smallest attribute that
+// does not identify the operation.
 func ten(least string, v types.MessageAttributeValue) values {
 	all := values{least: v, "Idempotency-Key": value("String", "k"), "Tenant": value("String", "t")}
 	for i := len(all); i < 10; i++ {
@@ -56,7 +57,7 @@ func (h *harness) put(queue, body string, attrs values) {
 	}
 }
 
-// fetch receives a message without the adapter, and deletes it.
+// fetch receives and deletes one message, bypassing the adapter.
 func (h *harness) fetch(queue string) types.Message {
 	h.t.Helper()
 	out, err := h.client.ReceiveMessage(h.t.Context(), &sqs.ReceiveMessageInput{
@@ -75,8 +76,8 @@ func (h *harness) fetch(queue string) types.Message {
 	return m
 }
 
-// A message that has ten attributes is dead-lettered with ten, the key among them as it was, and what was taken
-// in comes back.
+// If a message already has the maximum of ten attributes, its dead letter packs one of them to make room and leaves the
+// key unchanged. The packed attribute is restored after a redrive.
 func TestDeadLetterOfTenAttributes(t *testing.T) {
 	for name, least := range map[string]types.MessageAttributeValue{
 		"text":   value("String", "<\"é\t&>"),
@@ -113,7 +114,7 @@ func TestDeadLetterOfTenAttributes(t *testing.T) {
 					t.Errorf("got %v and\n%s\nwant\n%s", err, told(got), told(sent))
 				}
 
-				// A redrive from the console moves it as it is.
+				// A redrive from the AWS console moves the message unchanged.
 				h.put(h.queue, *dead.Body, dead.MessageAttributes)
 				m = h.take(s, 1)[0]
 				i := slices.IndexFunc(m.Attributes, func(a queue.Attribute) bool { return a.Name == "X" })
@@ -135,7 +136,7 @@ func TestDeadLetterOfTenAttributes(t *testing.T) {
 	}
 }
 
-// The key stays readable for other programs, even if it is the smallest attribute.
+// The key is not packed even if it is the smallest attribute, because other programs may need to read it.
 func TestTheKeyIsTakenInLast(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s, sent := h.open(adapter.Config{}), values{"Idempotency-Key": value("String", "k")}
@@ -166,7 +167,7 @@ func TestRestoreOfWhatWasNoDeadLetter(t *testing.T) {
 	}
 }
 
-// What contradicts itself is rejected, not guessed: and nothing of it is lost on the way to the dead-letter queue.
+// A malformed or contradictory packed attribute causes the message to be rejected, and is preserved in the dead letter.
 func TestDeadLetterThatCannotBeRead(t *testing.T) {
 	t.Parallel()
 	x := func(v string) string { return `{"Attributes":{"X":` + v + `}}` }
@@ -216,7 +217,7 @@ func TestDeadLetterThatCannotBeRead(t *testing.T) {
 	})
 }
 
-// A dead letter that comes back has a new time of sending by SQS, and is as old as it was before all the same.
+// A redriven message keeps its original age, even though SQS gives it a new timestamp.
 func TestSentTimeSurvivesADeadLetter(t *testing.T) {
 	for name, attributes := range map[string]int{"in an attribute": 0, "packed": 9, "packed with another": 10} {
 		t.Run(name, func(t *testing.T) {
@@ -240,7 +241,7 @@ func TestSentTimeSurvivesADeadLetter(t *testing.T) {
 	}
 }
 
-// Only an earlier time is believed.
+// The send time in an attribute is trusted only if it is earlier than the SQS timestamp.
 func TestForgedSentTimeDoesNotHelp(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
@@ -262,7 +263,7 @@ func TestForgedSentTimeDoesNotHelp(t *testing.T) {
 	})
 }
 
-// SQS's own redrive, as the console starts it, is enough.
+// The native SQS redrive, which the AWS console uses, is enough to restore the attributes.
 func TestRedriveBringsTenAttributesBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
@@ -304,15 +305,15 @@ func (h *harness) arnOf(url string) string {
 	return out.Attributes[string(types.QueueAttributeNameQueueArn)]
 }
 
-// A tool rewrote the time of sending. The dead letter of that is not made young by being moved back, however
-// often.
+// If a tool corrupts the send time attribute, the message must never look new, no matter how many times it is
+// dead-lettered and redriven.
 func TestUnreadableTimeIsNotReplaced(t *testing.T) {
 	for name, stamp := range map[string]types.MessageAttributeValue{
 		"no zone":    value("String", "2020-01-31T12:00:00"),
 		"other text": value("String", "31.01.2020 12:00"),
 		"binary":     value("Binary", "2020-01-31T12:00:00Z"),
 	} {
-		for _, attributes := range []int{1, 9} { // and the reason in several attributes, or packed
+		for _, attributes := range []int{1, 9} { // with and without room for separate claimonce attributes
 			t.Run(fmt.Sprint(name, " beside ", attributes), func(t *testing.T) {
 				inBubble(t, func(t *testing.T, h *harness) {
 					s := h.open(adapter.Config{})
@@ -352,7 +353,8 @@ func TestUnreadableTimeIsNotReplaced(t *testing.T) {
 	}
 }
 
-// What cannot be read of a dead letter of ten attributes is not overwritten.
+// If a dead letter is edited so that its packed attribute becomes invalid, the next dead letter preserves that
+// attribute.
 func TestUnreadableFoldIsNotOverwritten(t *testing.T) {
 	for _, removed := range []int{1, 4} {
 		t.Run(fmt.Sprint(10-removed, " beside"), func(t *testing.T) {
@@ -365,7 +367,7 @@ func TestUnreadableFoldIsNotOverwritten(t *testing.T) {
 				}
 				edited := h.fetch(h.dead).MessageAttributes
 				packed := told(values{deadletter.AttributePacked: edited[deadletter.AttributePacked]})
-				edited["X"] = value("String", "2") // which contradicts the fold
+				edited["X"] = value("String", "2") // conflicts with the packed value
 				for i := range removed {
 					delete(edited, fmt.Sprint("A-longer-name-", 9-i))
 				}
@@ -399,7 +401,7 @@ func TestUnreadableFoldIsNotOverwritten(t *testing.T) {
 	}
 }
 
-// A time that cannot be read stays where it is, and what else there is stays with it.
+// Dead-lettering preserves a malformed send time, along with any packed attribute of the producer.
 func TestAnUnreadableTimeKeepsTheFold(t *testing.T) {
 	const readable = `"Attributes":{"X":{"Type":"String","Value":"v"}}`
 	for name, attrs := range map[string]values{
@@ -427,7 +429,7 @@ func TestAnUnreadableTimeKeepsTheFold(t *testing.T) {
 				}
 				got := h.fetch(h.dead).MessageAttributes
 				for name, want := range attrs {
-					// It could be read, and the new one says the same.
+					// In this case the packed attribute is valid, so X is unpacked from it.
 					if name == deadletter.AttributePacked && len(attrs) > 1 {
 						if x := got["X"]; aws.ToString(x.StringValue) != "v" {
 							t.Errorf("got\n%s\nwant X back", told(got))
@@ -446,7 +448,7 @@ func TestAnUnreadableTimeKeepsTheFold(t *testing.T) {
 	}
 }
 
-// Of two times of sending the earlier one counts, wherever it stands.
+// If a message has both a packed and a separate send time, the earlier one is used.
 func TestTheFoldHidesNoTime(t *testing.T) {
 	const early, late = "1999-12-01T00:00:00Z", "1999-12-31T00:00:00Z"
 	for packed, beside := range map[string]string{

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// joinStubs puts a message together from the stubs in a dead-letter queue.
+// joinStubs reassembles a message from the stubs in a dead-letter queue.
 func (h *harness) joinStubs(queue string) (in sqs.SendMessageInput) {
 	h.t.Helper()
 	var text []byte

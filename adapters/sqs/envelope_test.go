@@ -18,13 +18,13 @@ import (
 
 const topic = `"Type":"Notification","MessageId":"b2f1","TopicArn":"arn:aws:sns:eu-west-1:000000000000:refunds"`
 
-// snsNotification is an envelope with the members of SNS's own, and those given.
+// snsNotification returns an SNS envelope with the standard fields plus the given JSON members.
 func snsNotification(members string) string {
 	return `{` + topic + `,` + members +
 		`,"SignatureVersion":"1","Signature":"EXAMPLE","UnsubscribeURL":"https://sns.invalid/"}`
 }
 
-// takeOf sends a body with attributes and receives it.
+// takeOf sends a message with the given body and attributes, then receives it.
 func (h *harness) takeOf(s *adapter.Source, body string, attributes ...queue.Attribute) *queue.Message {
 	h.t.Helper()
 	send(h.t, h.client, h.queue, queue.Message{Body: []byte(body), Attributes: attributes})
@@ -84,7 +84,7 @@ func TestTheEarlierTimeOfANotificationCounts(t *testing.T) {
 	})
 }
 
-// Raw delivery can be switched on while notifications are under way.
+// A queue can contain both raw messages and notifications, because raw delivery can be enabled at any time.
 func TestWhatIsNoNotificationIsTakenAsItIs(t *testing.T) {
 	for _, body := range []string{
 		`{"amount":1}`, ``, ` `, `TopicArn`, `"TopicArn"`, `{"TopicArn"`,
@@ -99,7 +99,7 @@ func TestWhatIsNoNotificationIsTakenAsItIs(t *testing.T) {
 		`{"TopicArn":"a","TopicArn":"b"}`,
 	} {
 		if strings.TrimSpace(body) == "" {
-			continue // SQS takes no empty body
+			continue // SQS rejects empty bodies.
 		}
 		for _, envelope := range []adapter.Envelope{0, adapter.SNS} {
 			inBubble(t, func(t *testing.T, h *harness) {
@@ -112,8 +112,7 @@ func TestWhatIsNoNotificationIsTakenAsItIs(t *testing.T) {
 	}
 }
 
-// What looks like a notification and can be read in two ways, or not wholly, is rejected: a guess could run something
-// else.
+// An ambiguous or malformed notification is rejected, because guessing its meaning could run the wrong operation.
 func TestNotificationThatCannotBeOpened(t *testing.T) {
 	attributes := func(text string) string { return snsNotification(`"Message":"{}","MessageAttributes":` + text) }
 	for body, want := range map[string]string{
@@ -162,7 +161,7 @@ func TestNotificationThatCannotBeOpened(t *testing.T) {
 	}
 }
 
-// U+FFFD is a character like others.
+// U+FFFD is a valid character and must not be mistaken for a decoding error.
 func TestNotificationWithAReplacementCharacter(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		m := h.takeOf(h.open(adapter.Config{Envelope: adapter.SNS}),
@@ -173,7 +172,7 @@ func TestNotificationWithAReplacementCharacter(t *testing.T) {
 	})
 }
 
-// One layer is opened, never the payload's own: which of two was meant, nothing says.
+// Only the outer envelope is unwrapped, because there is no way to tell whether the inner one is the intended payload.
 func TestNotificationInANotification(t *testing.T) {
 	t.Parallel()
 	inner := snsNotification(`"Message":"{}"`)
@@ -188,7 +187,7 @@ func TestNotificationInANotification(t *testing.T) {
 	}
 }
 
-// Inside and outside count alike, so that different values are no value.
+// Attributes in the envelope and on the SQS message have equal precedence, so conflicting values are an error.
 func TestAttributeInsideAndOutside(t *testing.T) {
 	for outside, want := range map[string]string{"acme": "acme", "other": ""} {
 		inBubble(t, func(t *testing.T, h *harness) {
@@ -246,7 +245,7 @@ func TestDeadLetterOfANotificationIsTheNotification(t *testing.T) {
 		if _, inside := dead.Attributes["Idempotency-Key"]; inside || dead.Body != body {
 			t.Errorf("got %q with %v, want it as it was received", dead.Body, dead.Attributes)
 		}
-		// Moved back it is the same message again.
+		// After a redrive, the message has the same key and body as before.
 		values := map[string]types.MessageAttributeValue{}
 		for name, v := range dead.Attributes {
 			values[name] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &v}
@@ -293,7 +292,7 @@ func TestMessageNamesTheClockOfItsEnvelope(t *testing.T) {
 	}{
 		{adapter.SNS, snsNotification(`"Message":"{}","Timestamp":` + old), "SNS"},
 		{adapter.EventBridge, event + old + `}`, "EventBridge"},
-		{adapter.EventBridge, event + `"2001-03-01T08:00:00Z"}`, ""}, // The queue's own time is earlier.
+		{adapter.EventBridge, event + `"2001-03-01T08:00:00Z"}`, ""}, // The SQS timestamp is earlier.
 		{adapter.S3, upload, "S3"},
 		{0, `{}`, ""},
 	} {
@@ -312,7 +311,7 @@ func TestDifferentS3EventsHaveDifferentKeys(t *testing.T) {
 		`"replicationEventData":{"replicationRuleId":"east"},"s3":{"bucket":{"name":"in"},` +
 		`"object":{"key":"a","versionId":"v1","sequencer":"0055AED6DCD90281E5"}}}]}`
 	for name, change := range map[string][2]string{
-		"ObjectCreated:Put":                    {".100Z", ".200Z"}, // LocalStack has this one sequencer only.
+		"ObjectCreated:Put":                    {".100Z", ".200Z"}, // LocalStack always uses this sequencer.
 		"ObjectTagging:Put":                    {"v1", "v2"},
 		"Replication:OperationMissedThreshold": {"east", "west"},
 	} {
@@ -326,7 +325,7 @@ func TestDifferentS3EventsHaveDifferentKeys(t *testing.T) {
 	}
 }
 
-// crowded is a notification with n attributes. The largest body that SQS takes has room for 32,000.
+// crowded returns a notification with n attributes. About 32,000 fit in the largest SQS message.
 func crowded(n int) string {
 	var b strings.Builder
 	for i := range n {
@@ -338,7 +337,6 @@ func crowded(n int) string {
 	return `{` + topic + `,"Message":"x","MessageAttributes":{` + b.String() + `}}`
 }
 
-// Every attribute of a full body is read.
 func TestManyAttributesInANotification(t *testing.T) {
 	t.Parallel()
 	const n = 16_000
@@ -348,8 +346,8 @@ func TestManyAttributesInANotification(t *testing.T) {
 	}
 }
 
-// The cost of an attribute must not grow with their number: a poll of such messages would outlast its visibility before
-// any of them is held. Compare ns/attribute of the two.
+// Parsing time must be linear in the number of attributes. Otherwise the visibility timeout of a batch of such messages
+// could expire while they are still being parsed. Compare ns/attribute between the two sizes.
 func BenchmarkAttributesOfANotification(b *testing.B) {
 	for _, n := range []int{100, 16_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

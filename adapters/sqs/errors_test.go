@@ -15,8 +15,8 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// A receive that fails comes back at once, after one call, so that the consumer's back-off bounds the
-// calls; and the next one works, without a new source.
+// A failed receive returns immediately without retrying, so that the consumer's backoff controls the call rate. The
+// same source can still be used for the next receive.
 func TestFailedReceive(t *testing.T) {
 	for code, setup := range map[string]bool{
 		"AWS.SimpleQueueService.NonExistentQueue": true,
@@ -61,7 +61,7 @@ const (
 	secretBody = `{"card":"of Jane Roe"}`
 )
 
-// Nobody who reads errors and logs learns bodies, keys, or the handles by which messages can be deleted.
+// Errors and logs must not reveal message bodies, keys, or receipt handles, which can be used to delete messages.
 func TestErrorsTellNoSecrets(t *testing.T) {
 	const down = http.StatusInternalServerError
 	for name, c := range map[string]struct {
@@ -86,7 +86,7 @@ func TestErrorsTellNoSecrets(t *testing.T) {
 				return s.Nack(t.Context(), m, 0)
 			},
 		},
-		"nack of a message that is gone": { // SQS quotes the handle
+		"nack of a message that is gone": { // The SQS error includes the receipt handle.
 			awstest.Fault{Operation: "none"},
 			func(t *testing.T, h *harness, s *adapter.Source, m *queue.Message) error {
 				h.purge()
@@ -156,7 +156,7 @@ func (h *harness) purge() {
 	}
 }
 
-// spyHandle sees the receipt handle in the responses to the sources that are opened after it.
+// spyHandle captures the receipt handle from SQS responses. It affects only sources that are opened afterward.
 func (h *harness) spyHandle() *string {
 	handle := new(string)
 	h.respond(func(body string) string {
@@ -168,7 +168,7 @@ func (h *harness) spyHandle() *string {
 	return handle
 }
 
-// What is asked for beyond the limit would be requeued at once, and count as a receive each time.
+// Messages beyond the limit would be requeued immediately, raising their receive count each time.
 func TestAPollAsksForNoMoreThanItsLimit(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
@@ -187,7 +187,7 @@ func TestAPollAsksForNoMoreThanItsLimit(t *testing.T) {
 	})
 }
 
-// Too many messages in flight: a transient error, and no message lost.
+// Exceeding the quota of in-flight messages is a transient error and does not lose any messages.
 func TestOverLimitIsExplainedAndPasses(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})

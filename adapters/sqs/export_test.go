@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// What fuzzing calls without a queue.
+// These helpers let the fuzz tests call internal functions without a queue.
 
 func Unwrap(e Envelope, body string) *queue.Message {
 	m := &queue.Message{Body: []byte(body)}
@@ -19,20 +19,20 @@ func Unwrap(e Envelope, body string) *queue.Message {
 	return m
 }
 
-// DeadLetterOf gives a dead letter's attributes.
+// DeadLetterOf builds a dead letter's attributes, using at most room bytes.
 func DeadLetterOf(
 	original map[string]types.MessageAttributeValue, d queue.Settlement, room int,
 ) (map[string]types.MessageAttributeValue, error) {
 	return deadLetterAttributeBuilder{settlement: d, source: "work", original: original}.buildWithinBytes(room)
 }
 
-// FirstSent gives the time of sending that a message's attributes tell, zero if none.
+// FirstSent returns the original send time recorded in a message's attributes, or the zero time if there is none.
 func FirstSent(received map[string]types.MessageAttributeValue) (time.Time, error) {
 	p, err := parseOriginalAttributes(received)
 	return p.SentAt, err
 }
 
-// NextDeadLetter gives the attributes of the dead letter that is made of a message which SQS says was sent then.
+// NextDeadLetter builds the dead-letter attributes for a message with the given attributes and SQS timestamp.
 func NextDeadLetter(
 	received map[string]types.MessageAttributeValue, d queue.Settlement, sent time.Time,
 ) (map[string]types.MessageAttributeValue, error) {
@@ -42,19 +42,19 @@ func NextDeadLetter(
 	}.buildWithinBytes(maxMessageBytes)
 }
 
-// Ack is short for Settle.
+// Ack calls Settle with [queue.Acked].
 func (s *Source) Ack(ctx context.Context, m *queue.Message) error {
 	_, err := s.Settle(ctx, m, queue.Settlement{Disposition: queue.Acked})
 	return err
 }
 
-// Nack is short for Settle.
+// Nack calls Settle with [queue.Nacked].
 func (s *Source) Nack(ctx context.Context, m *queue.Message, delay time.Duration) error {
 	_, err := s.Settle(ctx, m, queue.Settlement{Disposition: queue.Nacked, Delay: delay})
 	return err
 }
 
-// DeadLetter is short for Settle.
+// DeadLetter calls Settle with [queue.DeadLettered].
 func (s *Source) DeadLetter(ctx context.Context, m *queue.Message, d queue.Settlement) error {
 	d.Disposition = queue.DeadLettered
 	_, err := s.Settle(ctx, m, d)
@@ -70,7 +70,7 @@ func Restore(received map[string]types.MessageAttributeValue) (map[string]types.
 	return p.values, nil
 }
 
-// Gathering changes how long deletes wait for others, unless d is 0. Call it before the first receive.
+// Gathering sets how long deletes wait for a batch to fill; 0 means the default. Call it before the first receive.
 func (s *Source) Gathering(d time.Duration) *Source {
 	s.deletes = newCallBatcher(cmp.Or(d, batchWindow), s.deleteBatch)
 	return s

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// keepFor extends a message as a consumer does, until some time after its receipt.
+// keepFor repeatedly extends a message's visibility timeout for the duration d, as a consumer would.
 func (h *harness) keepFor(s *adapter.Source, m *queue.Message, d time.Duration) {
 	h.t.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); {
@@ -27,7 +27,7 @@ func (h *harness) keepFor(s *adapter.Source, m *queue.Message, d time.Duration) 
 	}
 }
 
-// SQS rejects what would end beyond twelve hours from the receipt: nothing is asked for that it would reject.
+// SQS refuses to hide a message for more than twelve hours after it was received, so the source never requests that.
 func TestExtensionsEndWithTwelveHours(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{VisibilityTimeout: time.Hour})
@@ -55,7 +55,8 @@ func TestExtensionsEndWithTwelveHours(t *testing.T) {
 		if n != 1 || !strings.Contains(log, m.ID) || !strings.Contains(log, "WARN") {
 			t.Errorf("got log %q, want one warning of the message", log)
 		}
-		// Nobody had it meanwhile, so that its delete still counts; anything else must not disturb the next holder.
+		// A delete would still work, because no other worker has received the message. Any other settlement must fail,
+		// so that it cannot interfere with the next receiver.
 		if err := s.Nack(t.Context(), m, time.Hour); !errors.Is(err, queue.ErrNotHeld) {
 			t.Errorf("nack: got %v, want ErrNotHeld", err)
 		}
@@ -69,7 +70,8 @@ func TestExtensionsEndWithTwelveHours(t *testing.T) {
 	})
 }
 
-// A copy by a worker that no longer has the message would be one too many. Where only the extensions failed it is sent.
+// A worker that has lost a message must not dead-letter it, because that would create a duplicate. After the visibility
+// timeout expires, no copy is sent unless an extension succeeds first.
 func TestDeadLetterAfterTheVisibility(t *testing.T) {
 	for name, another := range map[string]bool{"another worker has it": true, "nobody has it": false} {
 		t.Run(name, func(t *testing.T) {
@@ -95,8 +97,8 @@ func TestDeadLetterAfterTheVisibility(t *testing.T) {
 	}
 }
 
-// Whatever SQS or a server like it says of a handle that no longer counts, it means one thing, and the error says what
-// happened.
+// SQS and its emulators report a stale receipt handle in several ways. Each must become ErrNotHeld, with an error
+// message that explains the cause.
 func TestHandlesThatNoLongerCount(t *testing.T) {
 	const invalid = "Value AQEB for parameter ReceiptHandle is invalid. Reason: "
 	for _, c := range []struct{ code, message, want string }{
@@ -205,7 +207,7 @@ func TestMessageIsStillHeldAfterALongOutage(t *testing.T) {
 	})
 }
 
-// failToExtendFor is keepFor during an outage.
+// failToExtendFor is like keepFor, but expects every extension to fail because of an outage.
 func (h *harness) failToExtendFor(s *adapter.Source, m *queue.Message, d time.Duration) {
 	h.t.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); {

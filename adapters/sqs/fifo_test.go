@@ -22,7 +22,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// The group id of a standard queue shares its receives among tenants; it is no order.
+// On a standard queue, the group id provides fairness between tenants and does not imply ordering.
 func TestStandardQueueHasNoGroups(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		if _, err := h.client.SendMessage(t.Context(), &sqs.SendMessageInput{
@@ -36,8 +36,8 @@ func TestStandardQueueHasNoGroups(t *testing.T) {
 	})
 }
 
-// The response to a receive is lost: the SDK's repeat gets the same messages, and their groups do not stand until the
-// visibility ends.
+// If the response to a receive is lost, the SDK's retry gets the same messages, so their groups don't have to wait for
+// the visibility timeout to expire.
 func TestFIFOLostReceiveIsRepeated(t *testing.T) {
 	inFIFO(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{VisibilityTimeout: time.Hour})
@@ -59,7 +59,7 @@ func TestFIFOLostReceiveIsRepeated(t *testing.T) {
 	})
 }
 
-// A message that is received behind a failing one loses a receive with it.
+// Messages that are received in a batch behind a failing one move closer to maxReceiveCount without ever running.
 func TestFIFOQueueWithFewReceivesIsReadOneMessageAtATime(t *testing.T) {
 	for limit, want := range map[int]int{1: 1, 10: 1, 11: 3} {
 		synctest.Test(t, func(t *testing.T) {
@@ -80,7 +80,7 @@ func TestFIFOQueueWithFewReceivesIsReadOneMessageAtATime(t *testing.T) {
 	}
 }
 
-// Two polls are two receives: with one id the second would get what the first got.
+// If two polls shared an attempt id, the second would return the same messages as the first.
 func TestFIFOEachPollHasItsOwnAttempt(t *testing.T) {
 	inFIFO(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
@@ -93,7 +93,7 @@ func TestFIFOEachPollHasItsOwnAttempt(t *testing.T) {
 	})
 }
 
-// wantAttempts: receives, and how many different attempts they name.
+// wantAttempts checks the number of ReceiveMessage calls and the number of distinct attempt ids that they used.
 func wantAttempts(t *testing.T, h *harness, calls, ids int) {
 	t.Helper()
 	receives, seen := h.calls("ReceiveMessage"), map[string]bool{}
@@ -127,7 +127,7 @@ func TestStandardReceiveIsNotRepeated(t *testing.T) {
 	})
 }
 
-// A FIFO queue rejects the delete by an expired handle. The delivery is over; the message is not.
+// A FIFO queue rejects a delete with an expired receipt handle. The ack fails, and the message is redelivered.
 // Reported elsewhere: a FIFO receipt handle expired before the delete. https://github.com/aws/aws-sdk-js/issues/1750
 func TestFIFODeleteByAnExpiredHandle(t *testing.T) {
 	inFIFO(t, func(t *testing.T, r *harness) {
@@ -160,7 +160,7 @@ func TestFIFODeleteByAnExpiredHandle(t *testing.T) {
 	})
 }
 
-// A stop gives back what a poll brought, and it comes to another worker at once and in order.
+// On shutdown, received messages are requeued so that another worker gets them immediately and in order.
 func TestFIFOGivesBackInOrder(t *testing.T) {
 	inFIFO(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{VisibilityTimeout: 10 * time.Minute})
@@ -179,7 +179,8 @@ func TestFIFOGivesBackInOrder(t *testing.T) {
 	})
 }
 
-// A poll that is taken over by a caller with less room: what goes back comes after what was handed out.
+// If a Receive call with a lower limit takes over an in-flight poll, it returns the earliest messages and requeues the
+// rest, which preserves their order.
 func TestFIFOSurplusOfAPollComesAfterwards(t *testing.T) {
 	inFIFO(t, func(t *testing.T, h *harness) {
 		s, other := h.open(adapter.Config{}), h.open(adapter.Config{})
@@ -219,11 +220,11 @@ func TestFIFOSurplusOfAPollComesAfterwards(t *testing.T) {
 	})
 }
 
-// A deviation is a rule of FIFO queues that servers which imitate SQS break. No test of this module rests on one of
-// them; each is asked of the server itself, so that nobody takes what is seen there for what SQS does.
+// A deviation is a rule of FIFO queues that some SQS emulators break. No test in this module relies on these rules.
+// Each is checked directly against the server, so that an emulator's behavior is not mistaken for that of SQS.
 type deviation struct {
 	name string
-	ask  func(ctx context.Context, client *sqs.Client) error // what the server does otherwise
+	ask  func(ctx context.Context, client *sqs.Client) error // returns an error if the server breaks the rule
 }
 
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/using-messagededuplicationid-property.html
@@ -247,9 +248,9 @@ func TestAwstestDeviatesInNothing(t *testing.T) {
 	})
 }
 
-// asked is a FIFO queue, and the first error of what was asked of it.
+// asked wraps a FIFO queue. It records the first error and skips all calls after that.
 type asked struct {
-	ctx    context.Context //nolint:containedctx // one call's
+	ctx    context.Context //nolint:containedctx // The struct is used for a single check.
 	client *sqs.Client
 	queue  *string
 	err    error
@@ -291,7 +292,7 @@ func (a *asked) receive(attempt string) []types.Message {
 	return out.Messages
 }
 
-// all receives until nothing comes: a server may give one group's messages at a time.
+// all polls until it gets an empty response, because a server may return only one group's messages at a time.
 func (a *asked) all() (msgs []types.Message) {
 	for {
 		got := a.receive(rand.Text())

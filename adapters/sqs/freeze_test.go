@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A lateSource extends each message only after its visibility timeout, as a frozen process does.
+// A lateSource simulates a frozen process by delaying each extension until the visibility timeout has expired.
 type lateSource struct{ *adapter.Source }
 
 func (s lateSource) Extend(ctx context.Context, m *queue.Message) error {
@@ -23,7 +23,8 @@ func (s lateSource) Extend(ctx context.Context, m *queue.Message) error {
 	return s.Source.Extend(context.WithoutCancel(ctx), m)
 }
 
-// The lease still protects the payment. An interruption would leave its outcome to an operator.
+// The handler can keep running because its lease still protects the payment. Interrupting it would leave an unknown
+// outcome for an operator to resolve.
 func TestHandlerOutlivesAMissedExtension(t *testing.T) {
 	for name, c := range map[string]struct {
 		result      error

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// A body is run as it is, or as what any JSON reader takes for the message of a notification, or not at all.
+// Every body is either left unchanged, rejected, or unwrapped to the same message that a standard JSON parser finds.
 func FuzzEnvelope(f *testing.F) {
 	f.Add(`{"amount":1}`)
 	f.Add(snsNotification(`"Message":"{}","Timestamp":"2026-01-31T12:00:00.000Z"`))
@@ -43,8 +43,8 @@ func FuzzEnvelope(f *testing.F) {
 	})
 }
 
-// Whatever a message says, its dead letter has ten attributes at most in the room there is, and gives back what it took
-// in.
+// For any message, the dead letter has at most ten attributes, they fit in the available space, and the original
+// attributes can be restored.
 func FuzzDeadLetter(f *testing.F) {
 	f.Add("X", "value", false, 10, 100_000)
 	f.Add("a <name>", "\x00\xff", true, 10, 100_000)
@@ -55,7 +55,7 @@ func FuzzDeadLetter(f *testing.F) {
 			kind = "Binary.png"
 		}
 		if n < 1 || n > 10 || name == "" || !utf8.ValidString(name) || !binary && !utf8.ValidString(v) {
-			return // SQS takes no such message
+			return // SQS would reject this message.
 		}
 		original := values{name: value(kind, v)}
 		for i := len(original); i < n; i++ {
@@ -95,7 +95,7 @@ func bytesIn(attrs map[string]types.MessageAttributeValue) (n int) {
 	return n
 }
 
-// Whatever tools made of a dead letter, the next one of it is as old, and rejected if this one is.
+// No matter how a dead letter was edited, dead-lettering it again preserves its age and whether it is rejected.
 func FuzzNextDeadLetter(f *testing.F) {
 	const early = "1999-12-01T00:00:00Z"
 	f.Add("", early, 3)
@@ -106,7 +106,7 @@ func FuzzNextDeadLetter(f *testing.F) {
 	f.Add(`{`, "soon", 0)
 	f.Fuzz(func(t *testing.T, packed, sent string, n int) {
 		if n < 0 || n > 10 || !utf8.ValidString(packed) || !utf8.ValidString(sent) {
-			return // SQS takes no such message
+			return // SQS would reject this message.
 		}
 		received := values{}
 		if packed != "" {
