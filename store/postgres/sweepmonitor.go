@@ -9,22 +9,22 @@ import (
 	"github.com/claimonce/claimonce/internal/rules"
 )
 
-// PostgreSQL has no TTL, so the user must run a sweeper that deletes expired records. If they forget, nothing fails and
-// the table just grows. This file notices that, and logs a warning.
+// PostgreSQL has no TTL, so the user must run a sweeper to delete expired records. If they forget, nothing fails and
+// the table just keeps growing. This file detects a missing sweeper and logs a warning.
 
 const (
-	sweepCheckInterval = 15 * time.Minute // A Lambda environment must live long enough for two checks.
+	sweepCheckInterval = 15 * time.Minute // short enough for two checks in the lifetime of a Lambda environment
 	sweepWarnInterval  = 24 * time.Hour
-	// sweepCheckTimeout is short because the caller of a write waits for the check.
+	// sweepCheckTimeout is short because the check blocks the write call that triggered it.
 	sweepCheckTimeout = 250 * time.Millisecond
 )
 
-// selectUnswept returns the id of the row that a sweeper would take next, or "" if no deletion is overdue.
+// selectUnswept returns the id of the row that a sweeper would process next, or "" if no deletion is overdue.
 //
-// expires_at has no index, so the query reads at most 1,001 rows by the index on sweep_after, an estimate of the expiry
-// that is made at the claim. It samples the newest due rows: if a user sweeps with a plain DELETE, rows that never
-// expire pile up at the old end, and would fill the sample. The extra day allows for operations that ended long after
-// their claim.
+// expires_at is not indexed, so the query reads at most 1,001 rows through the index on sweep_after, which is the
+// expiry as estimated when the key was claimed. It samples the newest rows that are due rather than the oldest: if a
+// user sweeps with a plain DELETE, rows that never expire accumulate at the start of the index and would fill the
+// sample. The extra day allows for operations that finished long after they were claimed.
 const selectUnswept = `SELECT CASE WHEN EXISTS (
 	SELECT FROM (
 		SELECT expires_at FROM claimonce_records WHERE sweep_after <= now() - $1::interval - interval '1 day'
@@ -34,17 +34,18 @@ const selectUnswept = `SELECT CASE WHEN EXISTS (
 
 // A noSweeperWarningState holds the state of [Store.warnIfNoSweeper].
 type noSweeperWarningState struct {
-	timeout time.Duration // replaces sweepCheckTimeout in tests
+	timeout time.Duration // overrides sweepCheckTimeout in tests
 
 	mu        sync.Mutex
 	nextCheck time.Time // zero before the first write
 	oldest    string    // the last result of selectUnswept
 }
 
-// warnIfNoSweeper logs a warning if nothing deletes expired records. It asks the table, so anybody may do the deleting.
-// Two checks in a row must find the same oldest row, because a sweeper needs time to catch up after a pause.
+// warnIfNoSweeper logs a warning if expired records are not being deleted. It inspects the table itself, so it does not
+// matter which process or tool deletes them. Because a sweeper needs time to catch up after a pause, the warning is
+// logged only if two consecutive checks find the same oldest row.
 //
-// Writes drive it. It thus needs no goroutine, and also works on Lambda and without a consumer.
+// The check is triggered by writes, so it needs no background goroutine and works on Lambda or without a consumer.
 func (s *Store) warnIfNoSweeper(ctx context.Context) {
 	w := &s.sweepMonitor
 	if !w.mu.TryLock() {
@@ -64,7 +65,7 @@ func (s *Store) warnIfNoSweeper(ctx context.Context) {
 	defer cancel()
 	var oldest string
 	if s.table.Query(limited, s.pool, selectUnswept, []any{rules.DeletionOverdueAfter}, &oldest) != nil {
-		return // The write has succeeded, and a later one checks again.
+		return // The write itself succeeded, and a later write will repeat the check.
 	}
 	if oldest != "" && oldest == w.oldest {
 		w.nextCheck = now.Add(sweepWarnInterval)

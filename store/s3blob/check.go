@@ -14,15 +14,17 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The store keeps handlers' large results as S3 objects (blobs), and relies on a lifecycle rule to delete them. A blob
-// must stay readable for the whole window: the time for which its key is remembered, and a duplicate may ask for it.
+// The store saves large handler results as S3 objects (blobs) and relies on a lifecycle rule to delete them. A blob
+// must remain readable for the whole deduplication window, because a duplicate request can ask for the result for as
+// long as its key is remembered.
 
-// Check verifies the bucket's lifecycle rules and lists all problems in one error. It makes one call, which needs
+// Check verifies the bucket's lifecycle rules and lists all problems in one error. It makes one S3 call, which needs
 // s3:GetLifecycleConfiguration.
 //
-// The error wraps [store.ErrMisconfigured] if blobs would be deleted too early or moved to an unreadable archive. It
-// wraps [ErrNeverDeleted] if the only problem is that expired blobs stay; results are safe then. Check does not cover
-// the archive tiers of S3 Intelligent-Tiering, which are a separate bucket setting.
+// The error wraps [store.ErrMisconfigured] if blobs would be deleted too early or moved to an archive storage class
+// where they cannot be read. It wraps [ErrNeverDeleted] if the only problem is that expired blobs are never deleted,
+// which does not put results at risk. Check does not cover the archive tiers of S3 Intelligent-Tiering, which are a
+// separate bucket setting.
 func (s *Store) Check(ctx context.Context) error {
 	var rules []types.LifecycleRule
 	err := s.call(ctx, func(ctx context.Context) error {
@@ -46,10 +48,10 @@ func (s *Store) Check(ctx context.Context) error {
 	return nil
 }
 
-// ErrNeverDeleted is returned by [Store.Check] if the bucket keeps expired blobs.
+// ErrNeverDeleted is returned by [Store.Check] if no lifecycle rule deletes the bucket's expired blobs.
 var ErrNeverDeleted = errors.New("no lifecycle rule deletes expired blobs")
 
-// checkLifecycleRules returns the error of [Store.Check] for these rules.
+// checkLifecycleRules validates rules and returns the errors documented on [Store.Check].
 func (s *Store) checkLifecycleRules(rules []types.LifecycleRule) error {
 	var problems []string
 	deletes := false
@@ -73,7 +75,8 @@ func (s *Store) checkLifecycleRules(rules []types.LifecycleRule) error {
 	return nil
 }
 
-// checkExpiration lists the blobs that a rule would delete too early, and reports whether it deletes expired blobs.
+// checkExpiration returns a problem for each prefix whose blobs r would delete too early. cleansUp reports whether r
+// deletes all expired blobs.
 func (s *Store) checkExpiration(r types.LifecycleRule) (problems []string, cleansUp bool) {
 	if r.Expiration == nil || r.Expiration.Days == nil && r.Expiration.Date == nil {
 		return nil, false
@@ -89,7 +92,7 @@ func (s *Store) checkExpiration(r types.LifecycleRule) (problems []string, clean
 	if !prefixesOverlap(prefix, s.expiringPrefix()) {
 		return problems, false
 	}
-	if int(days) < s.daysToKeep() { // a rule with a date has 0
+	if int(days) < s.daysToKeep() { // days is 0 if the rule specifies a date instead
 		problems = append(problems, fmt.Sprintf(
 			"the rule %q deletes objects under %s after %d days, which is too early: %d are needed for a window of %v",
 			name, s.expiringPrefix(), days, s.daysToKeep(), s.cfg.Window))
@@ -97,7 +100,8 @@ func (s *Store) checkExpiration(r types.LifecycleRule) (problems []string, clean
 	return problems, filtersByPrefixOnly(r) && strings.HasPrefix(s.expiringPrefix(), prefix)
 }
 
-// checkTransitions lists a rule's moves of unexpired blobs to a storage class that needs a restore before reading.
+// checkTransitions returns a problem for each transition in r that would move unexpired blobs to a storage class from
+// which they must be restored before they can be read.
 func (s *Store) checkTransitions(r types.LifecycleRule) (problems []string) {
 	prefix := rulePrefix(r)
 	for _, t := range r.Transitions {
@@ -109,7 +113,8 @@ func (s *Store) checkTransitions(r types.LifecycleRule) (problems []string) {
 		switch {
 		case prefixesOverlap(prefix, s.permanentPrefix()):
 			under = s.permanentPrefix()
-		case prefixesOverlap(prefix, s.expiringPrefix()) && int(aws.ToInt32(t.Days)) < s.daysToKeep(): // 0 for a date
+		case prefixesOverlap(prefix, s.expiringPrefix()) && int(aws.ToInt32(t.Days)) < s.daysToKeep():
+			// A transition on a fixed date also matches, because its Days is unset.
 			under = s.expiringPrefix()
 		default:
 			continue
@@ -121,7 +126,8 @@ func (s *Store) checkTransitions(r types.LifecycleRule) (problems []string) {
 	return problems
 }
 
-// daysToKeep is how long S3 must keep an object. A blob expires one day after its window, and S3 counts whole days.
+// daysToKeep returns the number of days for which S3 must keep an object. It adds a margin to the window because a blob
+// expires one day after its window ends and S3 counts in whole days.
 func (s *Store) daysToKeep() int {
 	const spareDays = 2
 	return int((s.cfg.Window+day-1)/day) + spareDays
@@ -134,7 +140,7 @@ func prefixesOverlap(a, b string) bool { return strings.HasPrefix(a, b) || strin
 func rulePrefix(r types.LifecycleRule) string {
 	switch f := r.Filter; {
 	case f == nil:
-		return aws.ToString(r.Prefix) //nolint:staticcheck // old rules have it
+		return aws.ToString(r.Prefix) //nolint:staticcheck // legacy rules use the deprecated field
 	case f.And != nil:
 		return aws.ToString(f.And.Prefix)
 	default:

@@ -6,24 +6,25 @@
 //
 // # Expiry
 //
-// The store deletes nothing, so give the bucket a lifecycle rule. For the default prefix and the default window of 29
-// days, pass this one to aws s3api put-bucket-lifecycle-configuration:
+// The store never deletes objects, so add a lifecycle rule to the bucket. If you use the default prefix and the default
+// window of 29 days, pass this configuration to aws s3api put-bucket-lifecycle-configuration:
 //
 //	{"Rules": [{
 //		"ID": "claimonce", "Status": "Enabled",
 //		"Filter": {"Prefix": "claimonce/expires/"}, "Expiration": {"Days": 31}
 //	}]}
 //
-// Days must be the longest window or key TTL of any operation that uses the bucket, plus two. In a versioned bucket,
-// add NoncurrentVersionExpiration, or no space is ever freed.
+// Set Days to two more than the longest window or key TTL of any operation that uses the bucket. In a versioned bucket,
+// also add NoncurrentVersionExpiration, or the space is never freed.
 //
-// No rule may cover claimonce/keep/, which holds the blobs that never expire. And none may move blobs to GLACIER,
-// DEEP_ARCHIVE or an archive tier of Intelligent-Tiering, where they cannot be read. [Store.Check] verifies the rules.
+// Rules must not delete anything under claimonce/keep/, which holds the blobs that never expire. They also must not
+// move blobs to GLACIER, DEEP_ARCHIVE or an archive tier of Intelligent-Tiering, where the blobs cannot be read.
+// [Store.Check] verifies the lifecycle rules.
 //
 // # Costs
 //
-// A large result costs one PutObject, and one GetObject for each duplicate that asks for it. Reading a blob that is
-// kept forever or is gone takes one extra GetObject.
+// A large result costs one PutObject, plus one GetObject for each duplicate request that reads it. Reading a blob that
+// never expires or no longer exists takes one extra GetObject.
 //
 // # Permissions
 //

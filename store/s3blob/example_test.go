@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store/s3blob"
 )
 
-// A client keeps its large results in a bucket. This needs S3, so the example is only compiled.
+// This example stores a client's large results in a bucket. It needs S3, so it is compiled but not run.
 func ExampleBucket() {
 	blobs := s3blob.Bucket("results", s3blob.Config{Owner: "111122223333"})
 	storage, err := results.New(results.Config{Blobs: blobs})
@@ -26,7 +26,7 @@ func ExampleBucket() {
 	}
 }
 
-// A deploy checks the bucket's lifecycle rules. This needs S3, so the example is only compiled.
+// This example checks the bucket's lifecycle rules at deploy time. It needs S3, so it is compiled but not run.
 func ExampleStore_Check() {
 	ctx := context.Background()
 	env, err := config.LoadDefaultConfig(ctx)

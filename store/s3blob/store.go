@@ -21,24 +21,24 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Config holds the settings of a [Store]. A zero field means its default.
+// Config holds the settings of a [Store]. Fields left at zero use their defaults.
 type Config struct {
-	// Owner keeps results out of a stranger's bucket: S3 rejects every call if another account holds the bucket's name.
-	// Set it to the 12 digits of your AWS account. Required unless the client has an endpoint of its own.
+	// Owner prevents results from being written to someone else's bucket: S3 rejects every call if the bucket belongs
+	// to a different account. Set it to your 12-digit AWS account ID. Required unless the client has a custom endpoint.
 	//
 	// See https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucket-owner-condition.html
 	Owner string
-	// Prefix keeps the blobs apart from the bucket's other objects. Set it if several systems share the bucket. It may
-	// have 512 bytes, and a slash follows it.
+	// Prefix separates the blobs from other objects in the bucket. Set it if several systems share the bucket. It can
+	// be up to 512 bytes long, and a trailing slash is added automatically.
 	//
 	// The default is "claimonce".
 	Prefix string
 	// Window tells [Store.Check] how long the bucket's lifecycle rule must keep a blob. Set it to the longest window or
 	// key TTL of any operation that stores results here, except dedupe.Forever.
 	//
-	// The default is 29 days, like the window of a client.
+	// The default is 29 days, the same as a client's default window.
 	Window time.Duration
-	// KMSKey is the id or ARN of the key that encrypts the objects.
+	// KMSKey is the ID or ARN of the KMS key that encrypts the objects.
 	//
 	// The default is the bucket's own encryption.
 	KMSKey string
@@ -48,7 +48,7 @@ const (
 	day            = 24 * time.Hour
 	defaultWindow  = 29 * day
 	accountDigits  = 12
-	maxPrefixBytes = 512 // bytes; S3 allows 1,024 for the whole key
+	maxPrefixBytes = 512 // S3 allows 1,024 bytes for the whole key
 )
 
 func (c Config) withDefaults() Config {
@@ -69,11 +69,11 @@ func (c Config) validate() error {
 	return errors.Join(p...)
 }
 
-// A Store is a [results.BlobStore] on a bucket. Make it with [Bucket] or [New]. It is safe for concurrent use, and
-// needs no closing.
+// A Store is a [results.BlobStore] backed by an S3 bucket. Create one with [Bucket] or [New]. It is safe for concurrent
+// use and does not need to be closed.
 //
-// It deletes nothing. A blob that expires is under expires/, and any other under keep/, so that the bucket's lifecycle
-// rule can tell them apart.
+// A Store never deletes objects. It writes expiring blobs under expires/ and all others under keep/, so that the
+// bucket's lifecycle rule can tell them apart.
 type Store struct {
 	connectOnce *awsclient.LazyConnector
 	client      *s3.Client // nil until connected
@@ -81,7 +81,8 @@ type Store struct {
 	cfg         Config
 }
 
-// New returns a store for a bucket, with a copy of your client. It makes no call: see [Store.Check].
+// New returns a store that accesses bucket through a copy of client. It does not contact S3; use [Store.Check] to
+// verify the bucket.
 func New(client *s3.Client, bucket string, cfg Config) (*Store, error) {
 	s := &Store{bucket: bucket, cfg: cfg.withDefaults(), connectOnce: awsclient.NewLazyConnector(nil)}
 	if err := s.setClient(client); err != nil {
@@ -90,7 +91,7 @@ func New(client *s3.Client, bucket string, cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// setClient checks the settings, and keeps a copy of the client.
+// setClient validates the settings and stores a copy of the client.
 func (s *Store) setClient(client *s3.Client) error {
 	err := s.cfg.validate()
 	if client == nil {
@@ -111,7 +112,7 @@ func (s *Store) setClient(client *s3.Client) error {
 	return nil
 }
 
-// expectedBucketOwner is nil if Config.Owner is empty.
+// expectedBucketOwner returns Config.Owner, or nil if it is empty.
 func (s *Store) expectedBucketOwner() *string {
 	if s.cfg.Owner == "" {
 		return nil
@@ -119,7 +120,7 @@ func (s *Store) expectedBucketOwner() *string {
 	return &s.cfg.Owner
 }
 
-// Put implements [results.BlobStore]: one PutObject, with a checksum that S3 verifies.
+// Put implements [results.BlobStore]. It makes one PutObject call, with a checksum that S3 verifies.
 func (s *Store) Put(ctx context.Context, id string, data []byte, expires time.Time) error {
 	in := &s3.PutObjectInput{
 		Bucket: &s.bucket, Key: aws.String(s.objectKey(id, !expires.IsZero())), Body: bytes.NewReader(data),
@@ -141,7 +142,7 @@ func (s *Store) Put(ctx context.Context, id string, data []byte, expires time.Ti
 	return nil
 }
 
-// Get implements [results.BlobStore]. It costs one GetObject, or two if the blob never expires or is gone.
+// Get implements [results.BlobStore]. It costs one GetObject, or two if the blob never expires or does not exist.
 func (s *Store) Get(ctx context.Context, id string) ([]byte, error) {
 	data, err := s.get(ctx, s.objectKey(id, true))
 	if errors.Is(err, results.ErrNoBlob) {
@@ -187,10 +188,10 @@ func (s *Store) wrapError(what string, err error) error {
 	return fmt.Errorf("s3blob: %s bucket %s: %w", what, s.bucket, err)
 }
 
-// Bucket returns a store for a bucket. It makes no call. The store reads the SDK's usual environment (profile, region,
-// AWS_ENDPOINT_URL and so on) when it first needs it. For your own client, use [New].
+// Bucket returns a store for the named bucket without contacting S3. On first use, the store loads the AWS SDK's
+// default configuration (profile, region, AWS_ENDPOINT_URL and so on). To supply your own client, use [New].
 //
-// A consumer calls [Store.CheckAtStartup] at its start.
+// A consumer calls [Store.CheckAtStartup] when it starts.
 func Bucket(name string, cfg Config) *Store {
 	s := &Store{bucket: name, cfg: cfg.withDefaults()}
 	s.connectOnce = awsclient.NewLazyConnector(s.connect)
@@ -202,7 +203,7 @@ func (s *Store) connect(ctx context.Context) error {
 	switch {
 	case err == nil:
 		err = s.setClient(s3.NewFromConfig(env, func(o *s3.Options) { o.UsePathStyle = emulated }))
-	case ctx.Err() != nil || awsclient.IsTransientConfigError(err): // Neither needs attention.
+	case ctx.Err() != nil || awsclient.IsTransientConfigError(err): // Neither is a configuration problem.
 		return err
 	default:
 		err = errors.Join(s.cfg.validate(), err)
@@ -213,8 +214,9 @@ func (s *Store) connect(ctx context.Context) error {
 	return nil
 }
 
-// CheckAtStartup verifies the settings, and looks up one blob to test access. Its error says what is missing and what
-// to do. [Store.Check] covers the lifecycle rules, which a worker has no permission to read.
+// CheckAtStartup validates the settings and looks up one blob to test access to the bucket. Its error explains what is
+// wrong and how to fix it. Workers lack permission to read the lifecycle rules, so [Store.Check] verifies those
+// separately.
 func (s *Store) CheckAtStartup(ctx context.Context) error {
 	if _, err := s.get(ctx, s.permanentPrefix()+"~check"); err != nil && !errors.Is(err, results.ErrNoBlob) {
 		return s.wrapError("check", err)
@@ -223,8 +225,8 @@ func (s *Store) CheckAtStartup(ctx context.Context) error {
 }
 
 const (
-	maxAttempts = 3                // of the SDK, counting the first try
-	callTimeout = 30 * time.Second // of one call, including the SDK's retries
+	maxAttempts = 3                // SDK attempts per call, including the first
+	callTimeout = 30 * time.Second // time limit for one call, including the SDK's retries
 )
 
 func (s *Store) call(ctx context.Context, do func(context.Context) error) error {
@@ -240,7 +242,7 @@ func (s *Store) call(ctx context.Context, do func(context.Context) error) error 
 	case ctx.Err() != nil && !errors.Is(err, ctx.Err()):
 		return fmt.Errorf("%w: %w", ctx.Err(), err)
 	case ctx.Err() == nil && limited.Err() != nil:
-		// Do not wrap err, because the caller's own context has not ended.
+		// Do not wrap err, or the caller could mistake this timeout for the expiry of its own context.
 		return fmt.Errorf("no response within %v: %v", callTimeout, err)
 	}
 	return withAdvice(err)

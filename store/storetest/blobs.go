@@ -18,10 +18,10 @@ import (
 
 // This file is the conformance suite for a [results.BlobStore], which keeps results that are too large for a record.
 
-// A BlobHarness says how to reach the blob store under test.
+// A BlobHarness gives the suite access to the blob store under test.
 type BlobHarness struct {
-	// Open returns a new handle on the same blobs, as another worker would get. It is called several times, even
-	// concurrently, but never after RunBlobs returns. Handles are not closed.
+	// Open returns a new handle to the same blobs, simulating another worker. It is called several times, possibly
+	// concurrently, but never after RunBlobs returns. The suite does not close the handles.
 	Open func() (results.BlobStore, error)
 	// KnownFailures lists, by name, the rules that this store or its server is known to break.
 	KnownFailures map[string]KnownFailure
@@ -48,10 +48,10 @@ func (h BlobHarness) validate() error {
 	return nil
 }
 
-// A blobRule is one thing that every [results.BlobStore] must do.
+// A blobRule tests one requirement of the [results.BlobStore] contract.
 type blobRule struct {
-	Name        string // names the subtest, and the entry in [BlobHarness.KnownFailures]
-	Description string // what the contract of [results.BlobStore] says
+	Name        string // name of the subtest, and its key in [BlobHarness.KnownFailures]
+	Description string // the requirement, quoted in failure messages
 
 	run func(*blobRuleTester)
 }
@@ -67,8 +67,8 @@ func (r blobRule) compareWithKnownFailures(problems []string, harness BlobHarnes
 		Harness{KnownFailures: harness.KnownFailures})
 }
 
-// RunBlobs runs each rule as a subtest, as [Run] does for a store. The rules use random ids and delete nothing. They
-// leave about 60 blobs, 15 MiB in total.
+// RunBlobs runs the conformance suite for a blob store, with one subtest per rule like [Run]. The rules use random IDs
+// and do not clean up, so each run leaves about 60 blobs totaling 15 MiB.
 func RunBlobs(t *testing.T, harness BlobHarness) {
 	t.Helper()
 	if err := harness.validate(); err != nil {
@@ -88,7 +88,7 @@ func RunBlobs(t *testing.T, harness BlobHarness) {
 	}
 }
 
-// A blobRuleTester runs one rule and records what is wrong.
+// A blobRuleTester runs one blob rule and collects its violations.
 type blobRuleTester struct {
 	*ruleTester
 
@@ -110,7 +110,7 @@ func (b *blobRuleTester) open() assertingBlobStore {
 	return assertingBlobStore{s, b}
 }
 
-// mustPut ends the rule on any error.
+// mustPut stores a blob and aborts the rule if that fails.
 func (s assertingBlobStore) mustPut(id string, data []byte, expires time.Time) {
 	if err := s.Put(s.p.ctx, id, data, expires); err != nil {
 		s.p.fatalf("Put %s of %d bytes: got error %q, want success", id, len(data), err)
@@ -143,10 +143,10 @@ func diffBytes(got, want []byte) string {
 	return fmt.Sprintf("got %d bytes, want %d; the first difference is at byte %d", len(got), len(want), at)
 }
 
-// newBlobID returns a random id in the client's format.
+// newBlobID returns a random blob ID in the format that the client uses.
 func newBlobID() string {
 	var b [32]byte
-	_, _ = rand.Read(b[:]) // never fails: see its documentation
+	_, _ = rand.Read(b[:]) // documented never to fail
 	name := hex.EncodeToString(b[:])
 	return name[:2] + "/" + name
 }
@@ -195,7 +195,7 @@ func blobRules() []blobRule {
 	}
 }
 
-// largeBlobBytes exceeds usual response buffers and fills one part of a multipart upload.
+// largeBlobBytes is larger than typical response buffers and fills one part of a multipart upload.
 const largeBlobBytes = 5 << 20
 
 func testBlobRoundTrip(p *blobRuleTester) {
@@ -261,12 +261,12 @@ func testBlobIDs(p *blobRuleTester) {
 	for i, id := range []string{id, swapped, last} {
 		h.wantBlob("an id that differs in one digit from another", id, fmt.Append(nil, "blob ", i))
 	}
-	if got, err := h.Get(p.ctx, id[3:]); err == nil { // no client makes such an id
+	if got, err := h.Get(p.ctx, id[3:]); err == nil { // clients never generate an ID without a folder
 		p.errorf("an id without its folder: Get: got %d bytes, want an error", len(got))
 	}
 }
 
-// futureExpiry returns an expiry that outlasts every rule.
+// futureExpiry returns an expiry time that will not be reached while a rule is running.
 func futureExpiry() time.Time { return time.Now().Add(time.Hour).Truncate(time.Second) }
 
 func testBlobRetention(p *blobRuleTester) {
@@ -301,7 +301,7 @@ func testBlobNoAliasing(p *blobRuleTester) {
 	h.wantBlob("the caller changed the slice that Get gave", id, data)
 }
 
-// testConcurrentBlobs puts a few blobs from many workers at the same time, each several times, while others read them.
+// testConcurrentBlobs has several goroutines write each of a few blobs concurrently while other goroutines read them.
 func testConcurrentBlobs(p *blobRuleTester) {
 	hs := []assertingBlobStore{p.open(), p.open(), p.open()}
 	ids, data := make([]string, 6), make([][]byte, 6)
@@ -350,15 +350,15 @@ func testBlobCanceledContext(p *blobRuleTester) {
 	}
 }
 
-// wantBlobContextError checks for a context's error.
-// It must not wrap ErrNoBlob, or callers would give the result up as lost.
+// wantBlobContextError checks that err wraps the context error want. err must not also wrap ErrNoBlob, or callers would
+// conclude that the result is lost.
 func (b *blobRuleTester) wantBlobContextError(what string, err, want error) {
 	if !errors.Is(err, want) || errors.Is(err, results.ErrNoBlob) {
 		b.errorf("%s: got error %v, want one that wraps %q and is not ErrNoBlob", what, err, want)
 	}
 }
 
-// testBlobCancelInFlight cancels puts in flight. Each may or may not be stored, but never in part.
+// testBlobCancelInFlight cancels Put calls in flight. Each blob must be stored either completely or not at all.
 func testBlobCancelInFlight(p *blobRuleTester) {
 	a, b := p.open(), p.open()
 	const tries = 20

@@ -20,7 +20,7 @@ func capabilityRules() []storeRule {
 // return. claimonce calls only the functions in [store.Capabilities], so that method would silently go unused.
 func testCapabilitiesMatchMethods(p *ruleTester) {
 	h := p.open()
-	p.wantCapabilities("before the first call", h.Store) // A client reads them as soon as it is built.
+	p.wantCapabilities("before the first call", h.Store) // A client reads the capabilities when it is created.
 	key := newKey()
 	h.mustSwap(store.AbsentAt(fixedTime()), claimedRecord(key))
 	h.mustLoad(key)

@@ -33,7 +33,7 @@ func testCanceledContext(p *ruleTester) {
 	late, stop := context.WithDeadline(p.ctx, time.Now().Add(-time.Second))
 	defer stop()
 	for what, c := range map[string]struct {
-		ctx  context.Context //nolint:containedctx // a case of a table
+		ctx  context.Context //nolint:containedctx // input of a table-driven test
 		want error
 	}{
 		"a canceled context":         {canceled, context.Canceled},
@@ -55,8 +55,8 @@ func testCanceledContext(p *ruleTester) {
 	}
 }
 
-// wantContextError checks for a context's error.
-// It must not wrap ErrConflict, or callers would mistake it for a response.
+// wantContextError checks that err wraps the context error want. err must not also wrap ErrConflict, or callers would
+// mistake it for a definite rejection by the store.
 func (r *ruleTester) wantContextError(what string, err, want error) {
 	if !errors.Is(err, want) || errors.Is(err, store.ErrConflict) {
 		r.errorf("%s: got error %v, want one that wraps %q and is not a conflict", what, err, want)
@@ -78,8 +78,8 @@ func (r *ruleTester) callWithTimeout(what string, f func()) {
 	}
 }
 
-// testCancelInFlight cancels calls in flight at random. A canceled swap may or may not be stored. If it is, it must be
-// intact, whatever the caller later does with its record.
+// testCancelInFlight cancels in-flight calls after a random delay. A canceled swap may or may not be applied. If it is,
+// the stored record must be intact even if the caller then modifies the record that it passed in.
 func testCancelInFlight(p *ruleTester) {
 	hs, random := p.openStoreHandles(2), p.newRand(0)
 	const tries = 30
@@ -123,8 +123,9 @@ func goroutineLeakRules() []storeRule {
 	}
 }
 
-// testNoGoroutineLeak looks for leaks. It cannot tell the store's goroutines from those of its client's connections.
-// But a client keeps only a few for sequential calls, while a leaking store has one per call.
+// testNoGoroutineLeak checks that calls do not leak goroutines. It cannot distinguish the store's goroutines from those
+// that serve the database client's connections, so it relies on the count: a client needs only a few for sequential
+// calls, whereas a leaking store leaves one behind per call.
 func testNoGoroutineLeak(p *ruleTester) {
 	const calls, patience, step = 24, 2 * time.Second, 20 * time.Millisecond
 	h, label := p.open(), rand.Text()
@@ -140,7 +141,7 @@ func testNoGoroutineLeak(p *ruleTester) {
 		}
 	})
 	n, stack := labeledGoroutines(label)
-	// Goroutines that are about to end may need a moment.
+	// Give goroutines that are about to exit a moment to do so.
 	for waited := time.Duration(0); n >= calls && waited < patience; waited += step {
 		select {
 		case <-p.ctx.Done():
@@ -154,19 +155,19 @@ func testNoGoroutineLeak(p *ruleTester) {
 	}
 }
 
-// labeledGoroutines counts the goroutines with a label, and shows the most frequent stack.
+// labeledGoroutines returns the number of goroutines with the given pprof label and their most common stack.
 func labeledGoroutines(label string) (n int, stack string) {
 	var all strings.Builder
 	if err := pprof.Lookup("goroutine").WriteTo(&all, 1); err != nil {
 		return 0, "" // writing to a builder never fails
 	}
-	_, kinds, _ := strings.Cut(all.String(), "\n") // after "goroutine profile: total 7"
+	_, kinds, _ := strings.Cut(all.String(), "\n") // skip the header, such as "goroutine profile: total 7"
 	most := 0
 	for s := range strings.SplitSeq(kinds, "\n\n") {
 		if !strings.Contains(s, label) {
 			continue
 		}
-		first, _, _ := strings.Cut(s, " @ ") // "24 @ 0x47a0f2 …": equal stacks are listed once
+		first, _, _ := strings.Cut(s, " @ ") // identical stacks are listed once, with a count: "24 @ 0x47a0f2 …"
 		same, err := strconv.Atoi(first)
 		if err != nil {
 			same = 1

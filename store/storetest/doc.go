@@ -1,6 +1,6 @@
-// Package storetest checks that a [store.Store] keeps its contract.
+// Package storetest is a conformance test suite for implementations of [store.Store].
 //
-// The author of a store writes one test:
+// To run the suite against your store, write a single test:
 //
 //	func TestStoreKeepsTheContract(t *testing.T) {
 //		table := newTable(t)
@@ -9,31 +9,34 @@
 //		})
 //	}
 //
-// A rule is one requirement of the contract. Each runs as a subtest, whose failure begins by quoting the requirement.
+// Each requirement of the store contract is called a rule and runs as a subtest. A failure message begins by quoting
+// the requirement.
 //
-// Rules use random keys and delete nothing. So one table serves all rules, even in repeated or concurrent runs. A run
-// makes about 5,000 calls if each takes a few milliseconds. Faster stores get up to 20,000, because the races run for a
-// set time. Stores read no clock, so no rule waits for one. Listings may lag, so they are retried for a second.
+// Rules use random keys and never delete records, so they can all share one table, even across repeated or concurrent
+// runs. A run makes about 5,000 calls if each takes a few milliseconds, and up to 20,000 against a faster store,
+// because the race tests run for a fixed duration. Stores do not read the clock, so no rule has to wait for a record to
+// expire. Listings may lag behind writes, so they are retried for a second.
 //
 // This package's API is not promised: any release may change it.
 //
 // # What is not tested
 //
-//   - Durability: nothing is killed here. A store that keeps everything in memory passes.
+//   - Durability. The suite never kills a process, so a store that keeps everything in memory passes.
 //   - That the store leaves its client open. The harness does not expose the client.
-//   - That it starts no goroutine at all. One started on opening or at the first call is assumed to be the client's.
-//     A leak on every call is detected.
+//   - That the store starts no goroutines at all. A goroutine started by Open or by the first call is assumed to belong
+//     to the client. The suite does detect a store that leaks one on every call.
 //   - Races that did not happen during the run. All handles are in one process.
-//   - That nothing is deleted before its ExpiresAt, over more time than the run takes.
-//   - Transactions, and what the functions in [store.Capabilities] do, except for List. Without a List its rules are
-//     skipped, with the reason. A method that has a capability's name must be in the capabilities,
-//     or nothing would call it.
-//   - Details of one kind of store, such as indexes, item limits and configuration.
+//   - That records are kept until their ExpiresAt, beyond the duration of the run.
+//   - Transactions, and the behavior of the functions in [store.Capabilities] other than List. If the store has no
+//     List, the listing rules are skipped with an explanation. The suite does check that Describe returns every method
+//     that is named after a capability, because the method would otherwise never be called.
+//   - Implementation-specific details, such as indexes, item limits and configuration.
 //
 // Cover these in the store's own tests.
 //
-// If a server is known to break a rule, list the rule and the reason in [Harness.KnownFailures]. The rule still runs
-// and fails if it passes, which keeps the list up to date. Mark a rule that breaks only sometimes like this:
+// If a server is known to break a rule, list the rule and the reason in [Harness.KnownFailures]. The rule still runs,
+// and an unexpected pass is reported as a failure so that the list cannot go stale. If the rule fails only
+// intermittently, mark it as flaky:
 //
 //	KnownFailures: map[string]storetest.KnownFailure{
 //		"one winner of a claim": {Reason: "this server tests the condition and writes in two steps", Flaky: true},

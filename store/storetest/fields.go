@@ -89,7 +89,7 @@ func testNumbersRoundTrip(p *ruleTester) {
 		rec.Window = d
 		p.roundTrip(fmt.Sprint("the window is ", d), hs, rec)
 	}
-	for _, n := range []int{-1, 0, 1, 255, 256, 1<<31 - 1} { // these count manual actions, so 31 bits are enough
+	for _, n := range []int{-1, 0, 1, 255, 256, 1<<31 - 1} { // these fields stay small, so 31 bits are enough
 		rec := completedRecord(newKey(), fixedTime())
 		rec.Retry.Attempt, rec.Retry.Restarts, rec.Result.Status = n, n, n
 		rec.Downstream.VoidGeneration, rec.Downstream.KeyEpoch = n, n
@@ -112,8 +112,9 @@ func testTimesRoundTrip(p *ruleTester) {
 	}
 }
 
-// edgeCaseTexts are texts that encodings, collations or text columns change, or that short columns cut by characters or
-// bytes. A reason may have 200 bytes. Step names and content types have no limit.
+// edgeCaseTexts returns strings that an encoding, collation or text column might alter, or that a column limited in
+// characters or bytes might truncate. A reason can be up to 200 bytes long, and step names and content types have no
+// length limit.
 func edgeCaseTexts() []string {
 	return []string{
 		strings.Repeat("é", 200), strings.Repeat("0123456789abcdef", 64),
@@ -128,7 +129,7 @@ func testTextsRoundTrip(p *ruleTester) {
 	odd := edgeCaseTexts()
 	for i, s := range odd {
 		all := p.filledRecord("", func(n int) string { return odd[(i+n)%len(odd)] + strconv.Itoa(n) })
-		all.Lease.Fence = 0 // numbers have a rule of their own
+		all.Lease.Fence = 0 // large numbers are tested by a separate rule
 		p.roundTrip("texts are like "+formatValue(reflect.ValueOf(s)), hs, all)
 
 		rec := completedRecord(newKey(), fixedTime())
@@ -158,17 +159,16 @@ func testStepsRoundTrip(p *ruleTester) {
 	p.roundTrip("steps without a name or time", hs, rec)
 }
 
-// A recordFieldFiller gives every field of a record a distinct value.
-// It uses reflection, so new fields are checked automatically.
-// A field of an unknown kind is an error.
+// A recordFieldFiller sets every field of a record to a distinct value. It uses reflection so that new fields are
+// covered automatically, and reports an error for a field of an unsupported kind.
 type recordFieldFiller struct {
 	n    int
 	text func(n int) string
 	errs []error
 }
 
-// isFixedField reports whether a rule cannot choose a field freely. Such a field is part of the identity or the
-// condition, names itself, or is never stored.
+// isFixedField reports whether the field at path cannot take an arbitrary value, because it identifies the record or
+// its schema, is used by preconditions, or is never stored.
 func isFixedField(path string) bool {
 	switch path {
 	case "Schema", "Key", "State", "Revision", "Result.Unavailable":
@@ -177,7 +177,7 @@ func isFixedField(path string) bool {
 	return false
 }
 
-// fill sets all fields below v, or, if only is not "", that one field.
+// fill recursively sets the fields of v. A nonempty only argument restricts it to the field with that path.
 func (f *recordFieldFiller) fill(path string, v reflect.Value, only string) {
 	if isFixedField(path) {
 		return
@@ -219,7 +219,7 @@ func (f *recordFieldFiller) fillKind(path string, v reflect.Value, only string) 
 	case reflect.Int:
 		v.SetInt(int64(f.n))
 	case reflect.Int64:
-		v.SetInt(1<<53 + int64(2*f.n) + 1) // odd: no float64 holds it
+		v.SetInt(1<<53 + int64(2*f.n) + 1) // a float64 cannot represent an odd number above 2^53
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
 		f.fill(path, v.Elem(), only)
@@ -255,13 +255,13 @@ func (f *recordFieldFiller) fillFields(path string, v reflect.Value, only string
 	}
 }
 
-// pathsOverlap reports whether the field name equals, contains or lies inside the field only.
+// pathsOverlap reports whether two field paths are equal or one is nested in the other. An empty only matches any name.
 func pathsOverlap(name, only string) bool {
 	under := func(a, b string) bool { return len(a) > len(b) && a[:len(b)+1] == b+"." }
 	return only == "" || name == only || under(name, only) || under(only, name)
 }
 
-// fieldPaths lists the paths of all fields that hold values, for example "Steps.Name". A slice's fields appear once.
+// fieldPaths returns the paths of all leaf fields, such as "Steps.Name". The fields of a slice's elements appear once.
 func fieldPaths(path string, t reflect.Type) []string {
 	switch {
 	case isFixedField(path):
@@ -282,8 +282,8 @@ func fieldPaths(path string, t reflect.Type) []string {
 	return all
 }
 
-// filledRecord returns a completed record with all fields set.
-// If only names a field, it sets that and the required fields.
+// filledRecord returns a completed record with all fields set. If the only argument is a field path, just that field
+// and the required fields are set.
 func (r *ruleTester) filledRecord(only string, text func(n int) string) store.Record {
 	rec := store.Record{
 		Schema: store.SchemaVersion, Key: newKey(), State: store.StateCompleted, Revision: newRevision(),

@@ -14,9 +14,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file tests that a store is linearizable, since otherwise two workers could both claim one key. Goroutines make
-// random concurrent calls, and record when each began and ended and what it returned. model.go then has the Porcupine
-// checker search for a sequential order that explains this history.
+// This file tests that a store is linearizable, since otherwise two workers could claim the same key. Goroutines make
+// random concurrent calls and record the start, end and result of each. model.go then uses the Porcupine checker to
+// search for a sequential order that explains this history.
 
 func linearizabilityRules() []storeRule {
 	return []storeRule{
@@ -40,16 +40,16 @@ const (
 type callHistory struct {
 	p    *ruleTester
 	keys []store.Key
-	// ticks orders the starts and ends of calls. A clock could give many the same time, and under synctest all of them.
-	// Each unordered pair doubles the search.
+	// ticks is a logical clock that orders the starts and ends of calls. A real clock could give many calls the same
+	// timestamp (all of them, under synctest), and each unordered pair doubles the search space.
 	ticks atomic.Int64
 
 	mu              sync.Mutex
-	written         map[string]store.Record // by revision
+	written         map[string]store.Record // records passed to CompareAndSwap, keyed by revision
 	firstSeen       map[string]int64        // when each revision was first seen
 	calls           map[store.Key][]porcupine.Operation
 	unknownOutcomes int
-	failure         error // from a call with an unknown outcome
+	failure         error // most recent error from a call with an unknown outcome
 }
 
 func testLinearizable(p *ruleTester) {
@@ -88,13 +88,13 @@ func testLinearizable(p *ruleTester) {
 			return // one failed history, with its diagram, is enough
 		}
 	}
-	if loads == 0 { // a load that fails contradicts nothing
+	if loads == 0 { // failed loads are left out of the history, so a broken Load would otherwise pass
 		p.errorf("no Load succeeded in %d histories, so Load is untested; one call failed with: %v",
 			numHistories, failure)
 	}
 }
 
-// runWorker makes random calls and remembers what it saw, as a worker does.
+// runWorker makes random calls. Like a real worker, it bases its swaps on the revisions it has seen.
 func (h *callHistory) runWorker(worker int, records assertingStore, random *rand.Rand) {
 	seen := map[store.Key][]string{}
 	for range callsPerWorker {
@@ -115,7 +115,7 @@ func (h *callHistory) runWorker(worker int, records assertingStore, random *rand
 	}
 }
 
-// randomlyCanceledContext returns a context that sometimes ends during the call.
+// randomlyCanceledContext returns a context that occasionally times out during the call.
 func (h *callHistory) randomlyCanceledContext(random *rand.Rand) (context.Context, context.CancelFunc) {
 	if random.IntN(20) > 0 {
 		return h.p.ctx, func() {}
@@ -189,8 +189,8 @@ func (h *callHistory) wantAsWritten(shown store.Record, a callResult) {
 	}
 }
 
-// recordCall adds a call to the history. A call with an unknown outcome gets no end time, because it may still be
-// stored. It also gets a client id of its own, because it overlaps its worker's later calls.
+// recordCall adds a call to the history. A swap with an unknown outcome gets no end time, because its write may still
+// be applied. It also gets its own client ID, because it overlaps the same worker's later calls.
 func (h *callHistory) recordCall(worker int, key store.Key, c modelCall, a callResult, called, returned int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -205,8 +205,8 @@ func (h *callHistory) recordCall(worker int, key store.Key, c modelCall, a callR
 	} else if first, ok := h.firstSeen[a.revision]; !ok || returned < first {
 		h.firstSeen[a.revision] = returned
 	}
-	// Such a store fetches the conflicting record with a second request, and another write may come in between. So the
-	// rejection and the read count as two calls.
+	// With ReadsAfterConflict, the store fetches the conflicting record in a second request. Another write can happen
+	// in between, so the rejection and the read are modeled as two calls.
 	if a.kind == resultConflict && h.p.harness.ReadsAfterConflict && a.revision != c.next.revision {
 		read := modelCall{start: c.start, end: c.end}
 		h.calls[key] = append(h.calls[key], read.toPorcupineOperation(worker, callResult{resultLoaded, a.revision}))

@@ -31,7 +31,7 @@ func keyEncodingRules() []storeRule {
 	}
 }
 
-// confusableKeys returns distinct keys, built from k, that a careless encoding would confuse.
+// confusableKeys returns distinct keys, derived from k, that a naive encoding would map to the same ID.
 func confusableKeys(k string) []store.Key {
 	keys := []store.Key{
 		{Tenant: "acme", Operation: "refund", ID: k},
@@ -107,7 +107,7 @@ func confusableKeys(k string) []store.Key {
 
 func testIDsUnambiguous(p *ruleTester) { p.wantKeysDistinct(confusableKeys("k" + rand.Text() + "k")) }
 
-// testRandomIDs makes keys by cutting one string of separator characters in two places.
+// testRandomIDs builds keys by splitting one random string, full of separators, into three parts at varying positions.
 func testRandomIDs(p *ruleTester) {
 	const alphabet = "aA01:/#|,\\%._- \x00"
 	random := p.newRand(0)
@@ -197,5 +197,5 @@ func testWrongKeyRejected(p *ruleTester) {
 		h.wantStored("a record of another key was rejected", key, store.Record{})
 		h.wantStored("a record was rejected under another key", one, store.Record{})
 	}
-	h.mustSwap(store.AbsentAt(fixedTime()), claimedRecord(one)) // its own key must work
+	h.mustSwap(store.AbsentAt(fixedTime()), claimedRecord(one)) // the record must be accepted under its own key
 }

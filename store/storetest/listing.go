@@ -8,9 +8,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file checks that a store's List returns exactly the records that [store.Query.Matches], whatever the page size.
-// A record that it misses could stay stuck unnoticed. The rules cover scans of the whole table, and the attention
-// index, which has the operations that may need a reconciler or an operator, such as unknown outcomes.
+// This file checks that a store's List returns exactly the records selected by [store.Query.Matches], regardless of
+// page size. If List missed a record, its operation could remain stuck without anyone noticing. The rules cover both
+// full table scans and the attention index, which lists the operations that may need a reconciler or an operator, such
+// as those with unknown outcomes.
 
 const (
 	ruleAttention = "attention list"
@@ -34,7 +35,7 @@ func listingRules() []storeRule {
 	}
 }
 
-// listAllPages collects the records of this rule's own keys; others may be in the table.
+// listAllPages reads every page and returns the records whose keys are in own, ignoring any others in the table.
 func (r *ruleTester) listAllPages(
 	what string, own map[store.Key]store.Record, page func(page string) (store.Page, error),
 ) (found []store.Record) {
@@ -97,7 +98,8 @@ func diffListed(
 	return ""
 }
 
-// recordsToList returns records in every state and with every reason for attention, dated around noon.
+// recordsToList returns records in every state, with and without attention reasons, and with timestamps just before, at
+// and just after fixedTime.
 func recordsToList() map[store.Key]store.Record {
 	own := map[store.Key]store.Record{}
 	for _, by := range []time.Duration{-time.Millisecond, 0, time.Millisecond} {
@@ -162,7 +164,7 @@ func testListsAttention(p *ruleTester) {
 		}
 		p.eventually(look)
 	}
-	for key, rec := range own { // clear the need for attention
+	for key, rec := range own { // clear each record's attention reasons
 		n := rec.Clone()
 		n.Revision = newRevision()
 		n.Attention.Reasons = 0

@@ -16,15 +16,15 @@ import (
 
 // This file checks that a history of concurrent store calls, recorded in histories.go, is linearizable. The Porcupine
 // checker searches for an order of the calls in which a simple compare-and-swap register would give the same responses.
-// Time is measured in ticks of a counter that rises at each call's start and end.
+// Time is measured in ticks of a counter that is incremented whenever a call starts or ends.
 
 // modelKeyState is a key's state in the model: the stored revision, or "" if there is none, and its expiry.
 type modelKeyState struct {
 	revision string
-	expires  int64 // Unix seconds, 0: never
+	expires  int64 // Unix seconds, or 0 if the record never expires
 }
 
-// modelCall is a Load, or a CompareAndSwap of next.
+// modelCall represents either a Load or a CompareAndSwap that writes next.
 type modelCall struct {
 	isSwap       bool
 	precondition store.Precondition
@@ -32,7 +32,7 @@ type modelCall struct {
 	start, end   int64 // in ticks
 }
 
-// callResult is how a call ended.
+// callResult is the outcome of a call.
 type callResult struct {
 	kind     callResultKind
 	revision string // returned by the store
@@ -42,18 +42,19 @@ type callResultKind uint8
 
 const (
 	resultLoaded           callResultKind = iota // Load returned the stored record
-	resultSwapped                                // success
+	resultSwapped                                // CompareAndSwap succeeded
 	resultConflict                               // a conflict that returned the stored record
-	resultConflictThenRead                       // a conflict whose record was read afterwards
+	resultConflictThenRead                       // a conflict whose record was read in a second request
 	resultUnknown                                // any other error: the write may or may not be stored, now or later
 )
 
-// casRegisterModel is a register that uses Precondition.MetBy. A swap with an unknown outcome is stored if its
-// condition holds. One that was never stored needs no special case: it has no end,
-// so it can be ordered after everything else.
+// casRegisterModel returns a model of a compare-and-swap register that follows the rules of Precondition.MetBy. It
+// applies a swap with an unknown outcome if the precondition holds. If that swap was in fact never applied, no special
+// case is needed: the call has no end time, so the checker can order it after everything else.
 //
-// tries are the swaps that the store may have sent more than once, after a lost response. Each may be stored at any
-// time during its call. The model follows all of them at once: as calls of their own, each would double the search.
+// tries lists the swaps that the store may have resent after a lost response. Each may take effect at any time during
+// its call. The model tracks all of these possibilities together, because adding each one as a separate call would
+// double the search space.
 func casRegisterModel(tries []modelCall) porcupine.Model {
 	m := porcupine.NondeterministicModel{
 		Init: func() []any { return []any{keyStateAtTick{}} },
@@ -73,13 +74,13 @@ func casRegisterModel(tries []modelCall) porcupine.Model {
 	return m.ToModel()
 }
 
-// A keyStateAtTick is a key's state, and the earliest tick at which it can have been reached.
+// A keyStateAtTick is a key's state together with the earliest tick at which that state could have been reached.
 type keyStateAtTick struct {
 	modelKeyState
 	tick int64
 }
 
-// reachableStates returns s and every state to which tries can lead from it, up to the tick last.
+// reachableStates returns s and every state that the swaps in tries can produce from s no later than tick last.
 func (s keyStateAtTick) reachableStates(tries []modelCall, last int64) []keyStateAtTick {
 	if s.tick > last {
 		return nil
@@ -107,7 +108,7 @@ func applyCallToModel(s modelKeyState, in modelCall, out callResult) (ok bool, a
 	case resultSwapped:
 		return met, in.next
 	case resultConflict:
-		if met && out.revision == in.next.revision { // the store retried, and the first try was stored
+		if met && out.revision == in.next.revision { // the store retried, and its first attempt had been applied
 			return true, in.next
 		}
 		return !met && out.revision == s.revision, s
@@ -149,7 +150,7 @@ func describeCall(input, output any) string {
 	return what + "unknown whether it landed"
 }
 
-// shortRevision shortens a revision for the visualisation.
+// shortRevision shortens a revision for the visualization.
 func shortRevision(revision string) string {
 	if revision == "" {
 		return "nothing"
@@ -157,8 +158,9 @@ func shortRevision(revision string) string {
 	return revision[:min(len(revision), 6)]
 }
 
-// confirmObservedWrites closes calls with an unknown outcome: a write that another call saw was stored by then. Each
-// call left open can double the search.
+// confirmObservedWrites marks a swap with an unknown outcome as successful if another call observed its write, and sets
+// its end time to that observation. It returns the number of outcomes that remain unknown, each of which can double the
+// search space.
 func (h *callHistory) confirmObservedWrites(ops []porcupine.Operation) (open int) {
 	for i, op := range ops {
 		c, isCall := op.Input.(modelCall)
@@ -176,7 +178,7 @@ func (h *callHistory) confirmObservedWrites(ops []porcupine.Operation) (open int
 // checkLinearizable looks for an order of the calls that explains all responses.
 func (h *callHistory) checkLinearizable(key store.Key) {
 	const patience, maxOpen = 20 * time.Second, 14
-	// before confirmObservedWrites, which shortens calls that may still be retried
+	// Build the model first, because confirmObservedWrites sets an end time on calls that may still be retried.
 	m := casRegisterModel(h.possibleUnackedWrites(h.calls[key]))
 	if open := h.confirmObservedWrites(h.calls[key]); open > maxOpen {
 		h.p.errorf("%d of %d calls have an unknown outcome, "+
@@ -184,7 +186,7 @@ func (h *callHistory) checkLinearizable(key store.Key) {
 			open, len(h.calls[key]), h.failure)
 		return
 	}
-	if h.p.harness.RetriesCalls { // The tries already cover the open calls.
+	if h.p.harness.RetriesCalls { // possibleUnackedWrites already covers the calls with unknown outcomes.
 		h.calls[key] = slices.DeleteFunc(h.calls[key], func(op porcupine.Operation) bool {
 			return op.Output == callResult{kind: resultUnknown}
 		})
@@ -205,14 +207,15 @@ func (h *callHistory) checkLinearizable(key store.Key) {
 	}
 }
 
-// possibleUnackedWrites returns the swaps of which a retrying store may have stored an unanswered attempt.
+// possibleUnackedWrites returns the swaps that a retrying store may have applied in an attempt whose response was lost.
 func (h *callHistory) possibleUnackedWrites(ops []porcupine.Operation) (tries []modelCall) {
 	for _, op := range ops {
 		c, _ := op.Input.(modelCall)
 		a, _ := op.Output.(callResult)
 		_, shown := h.firstSeen[c.next.revision]
-		// A swap that ended in a conflict may have been stored by an earlier try, and then replaced. But replacing a
-		// record that never expires needs its revision. So if no call saw that revision, it was never stored.
+		// A swap that returned a conflict may have been applied by an earlier attempt and then overwritten. However, a
+		// record that never expires can be overwritten only by a caller that knows its revision, so if no call saw that
+		// revision, the swap was never applied.
 		neverStored := (a.kind == resultConflict || a.kind == resultConflictThenRead) && !shown && c.next.expires == 0
 		if h.p.harness.RetriesCalls && c.isSwap && !neverStored {
 			tries = append(tries, c)

@@ -17,12 +17,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file has the assertions and sample records that the conformance suite's rules share. A rule is the test of one
+// This file contains the assertions and sample records shared by the conformance suite's rules. Each rule tests one
 // requirement of the [store.Store] contract.
 
-// A ruleTester runs one rule and collects its problems, because [Harness.KnownFailures] may excuse them.
+// A ruleTester runs one rule. It collects violations instead of failing the test, because the rule may be listed in
+// [Harness.KnownFailures].
 type ruleTester struct {
-	ctx     context.Context //nolint:containedctx // of the rule, as a test has one
+	ctx     context.Context //nolint:containedctx // scoped to one rule, like testing.T's context
 	harness Harness
 
 	mu         sync.Mutex
@@ -96,7 +97,7 @@ func (r *ruleTester) openStoreHandles(n int) []assertingStore {
 	return all
 }
 
-// mustSwap ends the rule on any error.
+// mustSwap calls CompareAndSwap and aborts the rule if it fails.
 func (s assertingStore) mustSwap(expect store.Precondition, next store.Record) {
 	if _, err := s.CompareAndSwap(s.p.ctx, next.Key, expect, next); err != nil {
 		s.p.fatalf("CompareAndSwap %s, expecting %s: got error %q, want success",
@@ -146,12 +147,13 @@ func newKey() store.Key {
 
 func newRevision() string { return rand.Text() }
 
-// newRand returns one of the sequences that the harness's seed stands for. Each goroutine needs its own stream.
+// newRand returns a deterministic random generator for the harness's seed and the given stream number. Each goroutine
+// needs its own stream.
 func (r *ruleTester) newRand(stream int) *mathrand.Rand {
 	return mathrand.New(mathrand.NewPCG(r.harness.Seed, uint64(stream))) //nolint:gosec // repeatable on purpose
 }
 
-// fixedTime is far from the present, which exposes a store that reads the clock.
+// fixedTime returns a time far in the future, to expose stores that use the wall clock instead of the caller's time.
 func fixedTime() time.Time { return time.Date(2087, 12, 1, 12, 0, 0, 0, time.UTC) }
 
 // claimedRecord returns a freshly claimed record, which never expires.
@@ -200,8 +202,9 @@ func successorRecord(rec store.Record) store.Record {
 	return n
 }
 
-// diffRecords names the fields in which got differs from want, with both values, or returns "". The comparison is
-// strict: nil differs from empty, and the same instant differs between time zones.
+// diffRecords describes the fields in which got differs from want, or returns "" if the records are equal. The
+// comparison is strict: nil is not equal to empty, and times in different zones are not equal even if they are the same
+// instant.
 func diffRecords(got, want store.Record) string {
 	if reflect.DeepEqual(got, want) {
 		return ""

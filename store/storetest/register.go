@@ -8,8 +8,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// compareAndSwapRules are the conformance tests for a store's Load and CompareAndSwap. That conditional write is all
-// that keeps two workers from claiming one key. A handle is a separate client of the same data, as a second worker has.
+// compareAndSwapRules returns the conformance tests for a store's Load and CompareAndSwap. The conditional write is all
+// that prevents two workers from claiming the same key. The tests simulate multiple workers by opening several handles,
+// which are independent clients of the same data.
 func compareAndSwapRules() []storeRule {
 	return []storeRule{
 		{"absent", "Load returns the record, or the zero Record and nil if nothing is stored.", testLoadAbsent},
@@ -63,7 +64,7 @@ func testWrite(p *ruleTester) {
 	p.open().wantStored("read through a handle that was opened later", first.Key, second)
 }
 
-// unmetPreconditions returns every kind of expectation that stored does not meet.
+// unmetPreconditions returns every kind of precondition that the stored record does not meet.
 func unmetPreconditions(stored store.Record) map[string]store.Precondition {
 	all := map[string]store.Precondition{"another revision": store.AtRevision(newRevision())}
 	switch {
@@ -87,7 +88,7 @@ func testConflictReturnsStored(p *ruleTester) {
 	forEachConflictCase(p, assertingStore.wantConflict)
 }
 
-// forEachConflictCase provokes every kind of rejection against every kind of stored record.
+// forEachConflictCase calls check for every kind of unmet precondition on every kind of stored record.
 func forEachConflictCase(
 	p *ruleTester, check func(h assertingStore, what string, expect store.Precondition, rec, stored store.Record),
 ) {
@@ -163,7 +164,7 @@ func testStaleRevision(p *ruleTester) {
 		store.AtRevision(first.Revision), successorRecord(first), second)
 	third := first.Clone()
 	third.Revision = newRevision()
-	hs[1].mustSwap(store.AbsentAt(fixedTime()), third) // the second one has expired
+	hs[1].mustSwap(store.AbsentAt(fixedTime()), third) // the second record has expired
 	hs[0].wantConflict("replaced as expired", store.AtRevision(first.Revision), successorRecord(first), third)
 	hs[0].wantConflict("replaced as expired, the one between", store.AtRevision(second.Revision),
 		successorRecord(first),
@@ -171,7 +172,8 @@ func testStaleRevision(p *ruleTester) {
 	hs[0].wantStored("at the end", first.Key, third)
 }
 
-// expiryRules check when a new claim may replace an old record. If that happens too early, a duplicate runs again.
+// expiryRules returns the rules for when a new claim may replace an old record. Replacing a record too early would let
+// a duplicate run the operation again.
 func expiryRules() []storeRule {
 	return []storeRule{
 		{
@@ -205,7 +207,7 @@ func testExpiry(p *ruleTester) {
 		"a second after":           {time.Second, true},
 		"ten years after":          {87600 * time.Hour, true},
 	} {
-		// At the second time, the number of seconds since 1970 gains a digit.
+		// The 2001 date is when Unix timestamps grew from nine digits to ten.
 		for _, expires := range []time.Time{fixedTime(), time.Date(2001, 9, 9, 1, 46, 40, 0, time.UTC)} {
 			stored := completedRecord(newKey(), expires)
 			h.mustSwap(store.AbsentAt(expires), stored)
@@ -247,7 +249,7 @@ func testIgnoresWallClock(p *ruleTester) {
 		store.AbsentAt(expiryIgnoredByTTL().Add(-time.Second)), successorRecord(past), past)
 	h.mustSwap(store.AbsentAt(fixedTime()), future)
 	replaced := successorRecord(future)
-	h.mustSwap(store.AbsentAt(fixedTime()), replaced) // expired only at the given time
+	h.mustSwap(store.AbsentAt(fixedTime()), replaced) // expired at the given time, but not by the wall clock
 	h.wantStored("expired at the time given", future.Key, replaced)
 }
 
@@ -255,8 +257,8 @@ func testIgnoresWallClock(p *ruleTester) {
 // https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/time-to-live-ttl-before-you-start.html
 func expiryIgnoredByTTL() time.Time { return time.Date(2011, 3, 4, 5, 6, 7, 0, time.UTC) }
 
-// testExpiredStillReturned passes if one of its tries does. A store may delete an expired record at any time, but is
-// unlikely to do so before every read.
+// testExpiredStillReturned makes several attempts and passes if any of them succeeds. A store may delete an expired
+// record at any time, but is unlikely to do so before every read.
 func testExpiredStillReturned(p *ruleTester) {
 	h := p.open()
 	const tries = 3
@@ -281,8 +283,8 @@ func testExpiredStillReturned(p *ruleTester) {
 	}
 }
 
-// newerSchemaRules cover a rolling deploy or a rollback, in which an old worker meets a newer release's record. If it
-// misread or replaced that record, it could repeat finished work.
+// newerSchemaRules returns the rules for a rolling deploy or a rollback, in which an old worker encounters a record
+// written by a newer release. If the worker misread or replaced that record, it could repeat finished work.
 func newerSchemaRules() []storeRule {
 	return []storeRule{
 		{
@@ -298,7 +300,8 @@ func newerSchemaRules() []storeRule {
 	}
 }
 
-// putNewerSchema stores a record with a later schema. CompareAndSwap must write its record whatever the schema is.
+// putNewerSchema stores a record with a newer schema version. CompareAndSwap must write the record it is given
+// regardless of its version.
 func (s assertingStore) putNewerSchema() store.Record {
 	rec := completedRecord(newKey(), fixedTime())
 	rec.Schema = store.SchemaVersion + 1
@@ -315,8 +318,8 @@ func wantErrNewerSchema(p *ruleTester, what string, rec store.Record, err error)
 	}
 }
 
-// newerSchemaPreconditions are swaps that would replace the record if its schema were not newer,
-// and one that would not.
+// newerSchemaPreconditions returns two preconditions that the record would meet if its schema were not newer, and two
+// that it would not meet.
 func newerSchemaPreconditions(newer store.Record) map[string]store.Precondition {
 	return map[string]store.Precondition{
 		"its revision":                   store.AtRevision(newer.Revision),
@@ -326,7 +329,7 @@ func newerSchemaPreconditions(newer store.Record) map[string]store.Precondition 
 	}
 }
 
-// wantCurrentSchemaReadable catches a store that passes both schema rules because it can read nothing.
+// wantCurrentSchemaReadable catches a store that passes both schema rules only because it cannot read any record.
 func (s assertingStore) wantCurrentSchemaReadable() {
 	rec := completedRecord(newKey(), fixedTime())
 	s.mustSwap(store.AbsentAt(fixedTime()), rec)
@@ -358,7 +361,7 @@ func testNewerSchemaNotOverwritten(p *ruleTester) {
 		newer := h.putNewerSchema()
 		expect := newerSchemaPreconditions(newer)[what]
 		_, _ = h.CompareAndSwap(p.ctx, newer.Key, expect, successorRecord(newer))
-		// The newer record cannot be read. So a successful Load proves that it was overwritten.
+		// The newer record cannot be read, so a successful Load proves that it was overwritten.
 		rec, err := h.Load(p.ctx, newer.Key)
 		if seen = seen || err == nil || errors.Is(err, store.ErrNewerSchema); !seen {
 			failure = err

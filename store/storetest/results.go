@@ -33,7 +33,7 @@ func resultRules() []storeRule {
 // randomBytes returns an incompressible body.
 func randomBytes(size int) []byte {
 	b := make([]byte, size)
-	_, _ = rand.Read(b) // never fails: see its documentation
+	_, _ = rand.Read(b) // documented never to fail
 	return b
 }
 
@@ -96,7 +96,8 @@ func testLargeResults(p *ruleTester) {
 	hs[1].wantStored("another result of the same owner", first.Key, second)
 }
 
-// testTooLarge accepts success too, because the contract sets no size limit.
+// testTooLarge checks that a huge record is either stored or rejected with ErrTooLarge. Both are valid, because the
+// contract sets no size limit.
 func testTooLarge(p *ruleTester) {
 	h := p.open()
 	before := claimedRecord(newKey())
@@ -125,7 +126,7 @@ func testLongestKey(p *ruleTester) {
 		for _, part := range []*string{&key.Tenant, &key.Operation} {
 			*part += strings.Repeat(char, (store.MaxScopeLength-len(*part))/len(char))
 		}
-		key.ID += strings.Repeat(char, store.MaxKeyLength-len(key.ID)) // it is ASCII so far
+		key.ID += strings.Repeat(char, store.MaxKeyLength-len(key.ID)) // the ID is ASCII, so len counts characters
 		p.roundTrip("the longest key "+what, hs, claimedRecord(key))
 
 		rec := completedRecord(key, fixedTime())
@@ -163,7 +164,7 @@ func mutateInPlace(rec store.Record) {
 	}
 }
 
-// resultBodyVariants are records whose bodies a store may treat in different ways.
+// resultBodyVariants returns records with a small and a large result body, which a store may handle differently.
 func resultBodyVariants() map[string]store.Record {
 	small, large := completedRecord(newKey(), fixedTime()), completedRecord(newKey(), fixedTime())
 	large.Result.Body = randomBytes(5000)

@@ -12,11 +12,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Run checks a store against the [store.Store] contract, with a subtest for each requirement, or rule. It skips a rule,
-// with the reason, if it fails as listed in [Harness.KnownFailures] or needs something that the harness lacks.
+// Run checks a store against the [store.Store] contract, running each requirement (rule) as a subtest. A rule is
+// reported as skipped, with the reason, if it fails and is listed in [Harness.KnownFailures], or if it needs a
+// capability that the store lacks.
 //
-// If concurrent calls are not linearizable, Run writes an HTML diagram of them: in the test's artifact folder under
-// -artifacts, and otherwise in [os.TempDir].
+// If concurrent calls are not linearizable, Run writes an HTML diagram of them to the test's artifact directory if the
+// -artifacts flag is set, or to [os.TempDir] otherwise.
 func Run(t *testing.T, harness Harness) {
 	t.Helper()
 	if err := harness.validate(); err != nil {
@@ -43,40 +44,43 @@ func Run(t *testing.T, harness Harness) {
 	}
 }
 
-// isArtifactsFlagSet reports whether -artifacts is set. Without it, go test removes the artifact folder.
+// isArtifactsFlagSet reports whether -artifacts is set. Without it, go test removes the artifact directory.
 func isArtifactsFlagSet() bool {
 	f := flag.Lookup("test.artifacts")
 	return f != nil && f.Value.String() == "true"
 }
 
-// A Harness says how to reach the store under test.
+// A Harness gives the suite access to the store under test.
 type Harness struct {
-	// Open returns a new handle on the same data, as another worker would get. It is called several times, even
-	// concurrently, but never after Run or CheckRule returns. Handles are not closed: see the contract.
+	// Open returns a new handle to the same data, simulating another worker. It is called several times, possibly
+	// concurrently, but never after Run or CheckRule returns. Handles are not closed; see the [store.Store] contract.
 	Open func() (store.Store, error)
-	// KnownFailures excuses rules that this store or its server is known to break, such as an emulator.
-	// It lists them by name.
+	// KnownFailures lists, by name, the rules that this store or its server (an emulator, for example) is known to
+	// break.
 	KnownFailures map[string]KnownFailure
-	// ReadsAfterConflict allows for a server that does not return the record that rejected a CompareAndSwap. Set it if
-	// the store then makes a consistent read, which may find a later record.
+	// ReadsAfterConflict accommodates a server that does not return the conflicting record when it rejects a
+	// CompareAndSwap. Set it if the store fetches that record with a separate consistent read, which may return a newer
+	// record.
 	ReadsAfterConflict bool
-	// RetriesCalls allows for a store that retries calls whose responses were lost, any number of times. Set it if your
-	// test loses responses; otherwise it has no effect.
+	// RetriesCalls accommodates a store that retries a call, any number of times, when its response is lost. Set it if
+	// your test drops responses; otherwise it is not needed.
 	//
-	// A stored try may be replaced before the retry returns, because another caller saw it or it expired.
-	// The caller learns only of the last try.
+	// A record written by an earlier attempt may be replaced before the retry returns, either because another caller
+	// saw its revision or because it expired. The caller sees only the result of the last attempt.
 	RetriesCalls bool
-	// Seed varies the calls, ids and delays that rules pick at random. Change it to try other cases. The default, 0,
-	// is a seed like any other. Keys are new on each run, and the order of concurrent calls is up to the scheduler.
+	// Seed determines the calls, IDs and delays that rules pick at random. Change it to try other cases. The default,
+	// 0, has no special meaning. Regardless of the seed, each run uses new keys, and the order of concurrent calls
+	// depends on the scheduler.
 	Seed uint64
 
-	artifactDir string // the folder for pictures of histories; default [os.TempDir]
+	artifactDir string // directory for linearizability diagrams; defaults to [os.TempDir]
 }
 
-// KnownFailure says why a rule is broken. The rule still runs, and must fail.
+// A KnownFailure explains why a store is expected to break a rule. The rule still runs, and must fail unless Flaky is
+// set.
 type KnownFailure struct {
-	Reason string // required; printed
-	// Flaky means that the rule breaks only sometimes, so a pass is accepted too.
+	Reason string // required; shown in the test output
+	// Flaky means that the rule fails only intermittently, so a pass is also accepted.
 	Flaky bool
 }
 
@@ -101,10 +105,10 @@ func (h Harness) validate() error {
 	return nil
 }
 
-// A storeRule is one thing that every store must do.
+// A storeRule tests one requirement of the [store.Store] contract.
 type storeRule struct {
-	Name        string // names the subtest, and the entry in [Harness.KnownFailures]
-	Description string // what the contract of [store.Store] says
+	Name        string // name of the subtest, and its key in [Harness.KnownFailures]
+	Description string // the requirement, quoted in failure messages
 
 	run func(*ruleTester)
 }
@@ -133,9 +137,9 @@ func (r storeRule) findViolations(ctx context.Context, harness Harness) []string
 	return p.runRule(func() { r.run(p) })
 }
 
-// CheckRule runs one rule, for example many times with different seeds. The name is that of the rule's subtest under
-// [Run], with spaces for underscores. It returns an error if the rule fails, or passes although the harness lists it as
-// broken.
+// CheckRule runs a single rule, which is useful for repeating it with different seeds. name is the rule's subtest name
+// under [Run], with spaces instead of underscores. CheckRule returns an error if the rule fails unexpectedly, or if it
+// passes even though [Harness.KnownFailures] requires it to fail.
 func CheckRule(t testing.TB, harness Harness, name string) error {
 	t.Helper()
 	if err := harness.validate(); err != nil {
@@ -164,15 +168,15 @@ func (r storeRule) compareWithKnownFailures(problems []string, harness Harness) 
 	return nil
 }
 
-// failure returns an error with the rule's sentence, followed by one problem per line.
+// failure returns an error with the rule's description, followed by one problem per line.
 func (r storeRule) failure(problems ...string) error {
 	return fmt.Errorf("%s: the contract says: %s\n\t%s", r.Name, r.Description, strings.Join(problems, "\n\t"))
 }
 
-// listSkipReason returns the reason to skip a rule about lists, or "" if the rule applies.
+// listSkipReason returns the reason to skip a listing rule, or "" if the rule applies.
 func listSkipReason(harness Harness) string {
 	s, err := harness.Open()
-	if err != nil || s.Describe().List != nil { // The rule itself reports an error.
+	if err != nil || s.Describe().List != nil { // If Open fails, the rule itself reports the error.
 		return ""
 	}
 	return "the store's capabilities have no List"

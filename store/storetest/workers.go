@@ -87,10 +87,10 @@ type contendedKey struct {
 	errs               []error
 }
 
-// runRace catches a store whose check and write are not atomic, so that two workers could both claim one key. A few
-// rounds with many workers expose that in a database server. In an in-process store the gap between check and write is
-// under a microsecond, and only about one round in a hundred hits it. So many short rounds follow, and then some with
-// background reads, which widen the gap if the store locks twice.
+// runRace detects a store whose check and write are not atomic, which would let two workers claim the same key. For a
+// database server, a few rounds with many workers are enough. For an in-process store, the gap between the check and
+// the write is under a microsecond, and only about one round in a hundred hits it. runRace therefore also runs many
+// short rounds, followed by some with background reads, which widen the gap if the store releases its lock in between.
 func (r *ruleTester) runRace(before func(assertingStore, store.Key) store.Precondition) {
 	const rounds, workers = 6, 16
 	hs := r.openStoreHandles(4)
@@ -103,8 +103,8 @@ func (r *ruleTester) runRace(before func(assertingStore, store.Key) store.Precon
 	r.repeatRounds(loadedRounds, loadedRounds, func() { r.runRaceRound(hs, 2*len(hs), keys, before) })
 }
 
-// repeatRounds runs rounds for a while, but no fewer than least.
-// Under testing/synctest, whose clock stands still, it runs inFakeTime rounds.
+// repeatRounds calls round repeatedly for a short time; least is the minimum number of rounds. Under testing/synctest,
+// where the clock does not advance during a round, it runs inFakeTime rounds instead.
 func (r *ruleTester) repeatRounds(least, inFakeTime int, round func()) {
 	const patience, most = 40 * time.Millisecond, 5000
 	started := time.Now()
@@ -152,9 +152,8 @@ func (r *ruleTester) runRaceRound(
 	}
 }
 
-// wantOneWinner checks for exactly one winner.
-// A conflict that shows the worker's own revision is a win: a store may retry a write whose response was lost, and then
-// conflicts with its own first try.
+// wantOneWinner checks that exactly one swap succeeded. A conflict that returns the worker's own revision counts as a
+// success, because a store that retries a write after a lost response conflicts with its own first attempt.
 func (r *ruleTester) wantOneWinner(stored store.Record, c contendedKey) {
 	var winners []store.Record
 	for i, err := range c.errs {
@@ -182,7 +181,7 @@ func (r *ruleTester) wantOneWinner(stored store.Record, c contendedKey) {
 }
 
 // A barrier releases workers at the same moment. Closing a channel would wake them one by one, too far apart to hit the
-// gap between a store's check and its write. Workers must not block before they wait.
+// gap between a store's check and its write. Workers must not block before calling wait.
 type barrier struct {
 	workers, spins int
 	arrived        atomic.Int64

@@ -2,15 +2,15 @@
 //
 //	trail, err := audit.New(pgaudit.New(pool), audit.Config{})
 //
-// Create and upgrade the table claimonce_audit with [Migrate], with "claimonce table create", or with [Migrations] in
-// your own tool. The connection's search_path chooses its schema.
+// Create and upgrade the claimonce_audit table with [Migrate], with "claimonce table create", or by passing
+// [Migrations] to your own migration tool. The connection's search_path determines which schema the table is in.
 //
-// Writers need only the privilege INSERT, so they cannot change or delete entries. Leave the column operator out of a
-// worker's privilege, and it cannot forge an operator's decision either:
+// Writers need only the INSERT privilege, which does not let them change or delete entries. To also prevent a worker
+// from forging an operator's decision, omit the operator column from its grant:
 //
 //	GRANT INSERT (time, id, key_hash, event, outcome, entry) ON claimonce_audit TO worker
 //
-// Entries stay forever, unless a process runs [Table.RunSweeper]. Each call has a timeout of 10 s.
+// Entries are kept forever unless a process runs [Table.RunSweeper]. Each database call times out after 10 s.
 //
 // This package's API is not promised: any release may change it.
 package pgaudit

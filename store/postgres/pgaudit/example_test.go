@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/pgaudit"
 )
 
-// This example needs a PostgreSQL server, so it is only compiled.
+// This example needs a PostgreSQL server, so it is compiled but not run.
 func ExampleNew() {
 	ctx := context.Background()
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
@@ -27,12 +27,12 @@ func ExampleNew() {
 	if err := table.Check(ctx); err != nil {
 		log.Fatal(err)
 	}
-	go table.RunSweeper(ctx, 400*24*time.Hour, nil) // Without a sweeper, entries stay forever.
+	go table.RunSweeper(ctx, 400*24*time.Hour, nil) // Without a sweeper, entries are kept forever.
 
-	log.Println(table.Decisions(ctx, time.Now().AddDate(0, 0, -7))) // what operators did this week
+	log.Println(table.Decisions(ctx, time.Now().AddDate(0, 0, -7))) // operator decisions from the last seven days
 }
 
-// Give these files to your own migration tool.
+// Apply these files with your own migration tool.
 func ExampleMigrations() {
 	names, err := fs.Glob(pgaudit.Migrations(), "*.sql")
 	if err != nil {

@@ -23,21 +23,21 @@ import (
 // A Table is an [audit.Sink] and an [audit.Reader]. It is safe for concurrent use.
 //
 // Invariants:
-//   - Entries are only inserted, and a repeated one is stored once. Only [Table.Sweep] deletes.
-//   - An entry counts as an operator's decision only if its row has the column operator.
+//   - Entries are never updated, and a duplicate entry is stored only once. Only [Table.Sweep] deletes entries.
+//   - An entry counts as an operator's decision only if its row's operator column is set.
 type Table struct{ table pgtable.Table }
 
-// New returns a table without calling the database. The table never closes the pool.
+// New returns a Table that uses pool. It does not contact the database, and the Table never closes the pool.
 func New(pool *pgxpool.Pool) *Table { return &Table{pgtable.Table{Pool: pool, Name: tableName}} }
 
-// Check verifies that the table has the columns and indexes that this release needs. Otherwise the error wraps
-// [store.ErrMisconfigured] and says what to do. It needs no privilege on the table.
+// Check verifies that the table has the columns and indexes that this release requires. If it does not, the error wraps
+// [store.ErrMisconfigured] and explains how to fix the table. Check requires no privileges on the table.
 func (t *Table) Check(ctx context.Context) error {
 	return wrapError("check", t.table.Check(ctx, schema()))
 }
 
-// Only the INSERT for an operator's decision names the column operator. So the workers' role needs no privilege on that
-// column. Don't grant it: with INSERT on the whole table, a compromised worker could forge a decision.
+// Only insertDecision mentions the operator column, so the workers' role needs no privilege on that column. Don't grant
+// one: with INSERT on the whole table, a compromised worker could forge an operator's decision.
 const (
 	insertEntry = `INSERT INTO claimonce_audit (time, id, key_hash, event, outcome, entry)
 		VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT DO NOTHING`
@@ -45,8 +45,8 @@ const (
 		VALUES ($1, $2, $3, $4, $5, $6, $7) ON CONFLICT DO NOTHING`
 )
 
-// Append implements [audit.Sink] with one round trip and one commit, and one more of each to wait for a synchronous
-// standby. A repeated entry is stored once.
+// Append implements [audit.Sink]. It takes one round trip and one commit, plus one more of each if it has to wait for a
+// synchronous standby. A duplicate entry is stored only once.
 func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
 	var batch pgx.Batch
 	for _, e := range entries {
@@ -95,8 +95,8 @@ const sweepBatchSQL = `WITH deleted AS (
 		SELECT time, id FROM claimonce_audit WHERE time < now() - $2::interval ORDER BY time LIMIT $1) RETURNING 1
 ) SELECT count(*), count(*) FROM deleted`
 
-// Sweep deletes the entries that are older than retention by the database's clock, 1,000 with each statement.
-// It needs the privileges SELECT and DELETE.
+// Sweep deletes the entries that are older than retention according to the database's clock, in batches of 1,000. It
+// requires the SELECT and DELETE privileges.
 func (t *Table) Sweep(ctx context.Context, retention time.Duration) (deleted int, err error) {
 	if err := configcheck.CheckMissingTimeUnit("the retention", retention, time.Hour); err != nil {
 		return 0, wrapError("sweep", err)
@@ -108,7 +108,8 @@ func (t *Table) Sweep(ctx context.Context, retention time.Duration) (deleted int
 	return deleted, wrapError("sweep", err)
 }
 
-// RunSweeper calls [Table.Sweep] now and about once a minute, until ctx ends. Errors go to the logger, if there is one.
+// RunSweeper calls [Table.Sweep] immediately and then about once a minute until ctx is done. It logs errors to logger,
+// or to [slog.Default] if logger is nil.
 func (t *Table) RunSweeper(ctx context.Context, retention time.Duration, logger *slog.Logger) {
 	pgtable.RunSweeper(ctx, logger, func(ctx context.Context) (int, error) { return t.Sweep(ctx, retention) })
 }
@@ -123,7 +124,7 @@ func wrapError(what string, err error) error {
 // HistoryByHash implements [audit.Reader] with one indexed query.
 func (t *Table) HistoryByHash(ctx context.Context, tenant, operation, hash string) ([]audit.Entry, error) {
 	entries, err := t.queryEntries(ctx, `key_hash = $1`, hash)
-	// The hash has only 64 bits. A collision must not show another tenant's entries.
+	// The hash is only 64 bits long, so filter out collisions, which could expose another tenant's entries.
 	return slices.DeleteFunc(entries, func(e audit.Entry) bool {
 		return e.Event != audit.EventDropped && (e.Tenant != tenant || e.Operation != operation)
 	}), err
@@ -144,13 +145,14 @@ func (t *Table) Decisions(ctx context.Context, since time.Time) ([]audit.Entry, 
 	return t.queryEntries(ctx, `operator IS NOT NULL AND time >= $1`, since)
 }
 
-// Dropped returns the entries that mark missing entries, from since on.
+// Dropped returns the markers for dropped audit entries that were recorded at or after since.
 func (t *Table) Dropped(ctx context.Context, since time.Time) ([]audit.Entry, error) {
 	return t.queryEntries(ctx, `event = 'dropped' AND time >= $1`, since)
 }
 
-// queryEntries returns the entries of some rows. A worker may write any entry, but not the column operator. So an entry
-// that names an operator without that column is [audit.Entry.AsUnverified].
+// queryEntries returns the entries whose rows match the where clause. A worker can write any entry but cannot set the
+// operator column, so an entry that claims to be from an operator is marked with [audit.Entry.AsUnverified] if that
+// column is NULL.
 func (t *Table) queryEntries(ctx context.Context, where string, args ...any) (entries []audit.Entry, err error) {
 	statement := `SELECT json_agg(json_build_object('Time', time, 'ID', id, 'Entry', entry,
 		'Decided', operator IS NOT NULL) ORDER BY time, id COLLATE "C")
@@ -176,7 +178,7 @@ type rawRow struct {
 func (row rawRow) decodeEntry() audit.Entry {
 	var e audit.Entry
 	if err := json.Unmarshal(row.Entry, &e); err != nil {
-		at, _ := time.Parse(time.RFC3339, row.Time) // The marker is useful without a time too.
+		at, _ := time.Parse(time.RFC3339, row.Time) // The marker is still useful if the time cannot be parsed.
 		return audit.Entry{ID: row.ID, Time: at.UTC(), Event: audit.EventDropped, Dropped: 1, DroppedSince: at.UTC()}
 	}
 	if e.Operator != "" && !row.Decided {
@@ -191,20 +193,20 @@ const tableName = "claimonce_audit"
 var migrationFiles embed.FS
 
 // Migrations returns the numbered SQL files that create and upgrade the table, for your own migration tool.
-// Apply each once, in the order of their names. A released file never changes.
+// Apply each file once, in filename order. A file never changes after it is released.
 func Migrations() fs.FS {
 	files, _ := fs.Sub(migrationFiles, "migrations") // It fails only for a malformed name.
 	return files
 }
 
-// Migrate creates the table, or adds the columns and indexes that it lacks.
-// It works as [github.com/claimonce/claimonce/store/postgres.Migrate] does.
+// Migrate creates the table or adds any missing columns and indexes. It behaves like
+// [github.com/claimonce/claimonce/store/postgres.Migrate].
 func Migrate(ctx context.Context, pool *pgxpool.Pool) (added []string, err error) {
 	added, err = schema().Migrate(ctx, pool)
 	return added, wrapError("migrate", err)
 }
 
-// schema lists what each file adds. Read the rules of [pgtable.Schema] before you add a migration.
+// schema lists what each migration file adds. Read the rules in [pgtable.Schema] before you add a migration.
 func schema() pgtable.Schema {
 	return pgtable.Schema{Table: tableName, Files: Migrations(), Migrations: []pgtable.Migration{{
 		File: "001_create_claimonce_audit.sql",

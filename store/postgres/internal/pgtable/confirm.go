@@ -12,17 +12,19 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// This file waits until the synchronous standby has what a statement wrote or read. Otherwise a worker could pay on the
-// strength of a claim that only the primary has. A failover would lose that claim, and another worker would pay again.
+// This file implements waiting for the data that a statement wrote or read to reach the synchronous standby. Without
+// the wait, a worker could pay based on a claim that exists only on the primary. A failover would lose that claim, and
+// another worker would pay again.
 
-// These are columns for a SELECT. They give the argument of [Table.AwaitReplication]: "" if the server has no
-// synchronous standby, and otherwise its start time, which tells it from its successor after a failover.
+// These SELECT expressions produce the server argument of [Table.AwaitReplication]. The value is "" if the server has
+// no synchronous standby. Otherwise it is the server's start time, which distinguishes it from the new primary after a
+// failover.
 const (
 	ServerIDExpr = `CASE WHEN ` + noStandbyExpr + ` THEN '' ELSE ` + startTimeExpr + ` END`
 
-	// ServerIDNoWaitExpr also lets the transaction commit without waiting for the standby,
-	// because AwaitReplication will wait.
-	// Never use it in the application's transaction, whose other readers rely on the wait.
+	// ServerIDNoWaitExpr is like ServerIDExpr, but also lets the transaction commit without waiting for the standby,
+	// since AwaitReplication will wait instead. Never use it in the application's transaction, because other readers of
+	// the application's data rely on a synchronous commit.
 	ServerIDNoWaitExpr = `CASE WHEN ` + noStandbyExpr + ` THEN ''
 		WHEN set_config('synchronous_commit', 'local', true) = 'local' THEN ` + startTimeExpr + ` END`
 
@@ -30,17 +32,18 @@ const (
 	startTimeExpr = `extract(epoch FROM pg_postmaster_start_time())::text`
 )
 
-// A commit waits for the standby only if its transaction has an id and has written to the log: see
-// RecordTransactionCommit in PostgreSQL's xact.c. An empty message does both, and needs no table and no privilege.
+// A commit waits for the standby only if its transaction has an ID and has written to the WAL (see
+// RecordTransactionCommit in PostgreSQL's xact.c). Emitting an empty logical message meets both conditions without
+// requiring a table or any privileges.
 const emptyCommitSQL = `SELECT ` + startTimeExpr + `, pg_logical_emit_message(true, 'claimonce', ''::text),
 	set_config('synchronous_commit', 'on', true), set_config('client_min_messages', 'warning', true)`
 
-// AwaitReplication returns nil once the synchronous standby has every commit that an earlier statement on
-// server made or saw.
+// AwaitReplication waits until every commit that an earlier statement made or observed on server has reached the
+// synchronous standby.
 //
-// A commit becomes visible without the standby if its wait is canceled or the server restarts. Readers cannot tell.
-// So AwaitReplication makes a commit of its own.
-// The standby receives the log in order, so this commit proves all earlier ones.
+// A commit can become visible before it is replicated if its wait for the standby is canceled or the server restarts,
+// and readers cannot detect this. AwaitReplication therefore commits a transaction of its own. The standby receives the
+// WAL in order, so once it confirms this commit, it also has all earlier ones.
 func (t *Table) AwaitReplication(ctx context.Context, server string) error {
 	if server == "" {
 		return nil
@@ -61,14 +64,15 @@ func (t *Table) awaitReplication(ctx context.Context, server string) error {
 	defer conn.Release()
 	responded, err := commitEmptyTx(ctx, conn.Conn().PgConn())
 	if err == nil && responded != server {
-		t.Pool.Reset() // Some connections may still lead to the old primary.
+		t.Pool.Reset() // Some connections may still point to the old primary.
 		return errors.New("the primary has changed or restarted")
 	}
 	return err
 }
 
-// commitEmptyTx reads the server's messages itself. After a canceled wait, the server sends a warning and then reports
-// success: see SyncRepWaitForLSN in syncrep.c. pgx shows warnings only to a callback of the pool's owner.
+// commitEmptyTx runs emptyCommitSQL and treats any warning as an error. If the wait for the standby is canceled, the
+// server sends a warning but still reports success (see SyncRepWaitForLSN in syncrep.c). pgx delivers warnings only to
+// a callback set by the pool's owner, so this function reads the protocol messages directly.
 func commitEmptyTx(ctx context.Context, conn *pgconn.PgConn) (server string, err error) {
 	rest := conn.Exec(ctx, emptyCommitSQL)
 	for ended := !conn.IsBusy(); !ended; {
@@ -80,7 +84,7 @@ func commitEmptyTx(ctx context.Context, conn *pgconn.PgConn) (server string, err
 			if m.SeverityUnlocalized == "WARNING" {
 				err = errors.New(m.Message)
 			}
-		case *pgproto3.CommandComplete: // The server sends it after the commit.
+		case *pgproto3.CommandComplete: // The server sends this message after committing.
 			ended = true
 		case *pgproto3.ErrorResponse:
 			err = pgconn.ErrorResponseToPgError(m)
@@ -90,25 +94,25 @@ func commitEmptyTx(ctx context.Context, conn *pgconn.PgConn) (server string, err
 			ended = true
 		}
 	}
-	closeErr := rest.Close() // If ctx has ended, this cancels the wait on the server.
+	closeErr := rest.Close() // If ctx is done, this cancels the wait on the server.
 	return server, cmp.Or(err, closeErr)
 }
 
-// replicationWaiter runs one confirmation at a time, and lets the waiting callers share its success. If each caller
-// waited for the standby on its own connection, none would be left to write an outcome or to release a claim.
+// replicationWaiter requests one confirmation from the standby at a time and shares a successful result among the
+// waiting callers. If each caller waited on its own connection, the pool would have none left for writing an outcome or
+// releasing a claim.
 type replicationWaiter struct {
-	started atomic.Uint64 // counts the confirmations
+	started atomic.Uint64 // number of confirmations started so far
 
 	once sync.Once
-	lock chan struct{} // a lock for the fields below it
+	lock chan struct{} // guards the fields below
 
-	lastSucceeded uint64 // the number of the last confirmation that succeeded
-	serverID      string // where it succeeded
+	lastSucceeded uint64 // sequence number of the last successful confirmation
+	serverID      string // server on which the last successful confirmation ran
 }
 
-// await returns nil once a confirmation on server has succeeded that started after await was called. An earlier
-// confirmation proves nothing about the caller's statement.
-// If there is no such confirmation yet, await runs confirm as the next one.
+// await waits for a successful confirmation on server, calling confirm unless another caller obtains one first. Only a
+// confirmation that started after await was called counts, because an earlier one may not cover the caller's statement.
 func (r *replicationWaiter) await(ctx context.Context, server string, confirm func() error) error {
 	tooEarly := r.started.Load()
 	r.once.Do(func() { r.lock = make(chan struct{}, 1) })

@@ -1,3 +1,3 @@
-// Package pgtable holds the code that the PostgreSQL tables of records and of audit entries share: migrations, schema
-// checks, waiting for replication, and deleting expired rows.
+// Package pgtable contains the code shared by the PostgreSQL record and audit tables: migrations, schema checks,
+// waiting for replication, and deleting expired rows.
 package pgtable

@@ -12,11 +12,12 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
-// Migrate adds what the table lacks, and returns the names of the files and indexes that it has added.
-// If a difference remains that only an operator can fix, the error is that of [Table.Check].
+// Migrate brings the table up to date and returns the names of the migration files it applied and the indexes it built.
+// If the table still differs from the schema in a way that only an operator can fix, Migrate returns the same error as
+// [Table.Check].
 func (s Schema) Migrate(ctx context.Context, pool *pgxpool.Pool) (added []string, err error) {
 	found, err := ReadCatalog(ctx, pool, s.Table)
-	if err != nil || s.compareWithCatalog(found) == nil { // A complete table needs no lock and no privilege.
+	if err != nil || s.compareWithCatalog(found) == nil { // An up-to-date table requires no lock or privileges.
 		return nil, err
 	}
 	unlock, err := lockMigrations(ctx, pool)
@@ -37,9 +38,10 @@ func (s Schema) Migrate(ctx context.Context, pool *pgxpool.Pool) (added []string
 	return added, s.compareWithCatalog(found)
 }
 
-// applyMigration runs a migration that has not run. Of one that has, it builds the indexes that are missing or invalid.
+// applyMigration runs m's file if it adds columns and has not been applied yet. Otherwise it builds any of m's indexes
+// that are missing or invalid.
 func (s Schema) applyMigration(ctx context.Context, pool *pgxpool.Pool, m Migration) (added []string, err error) {
-	found, err := ReadCatalog(ctx, pool, s.Table) // Another process may have had the lock before this one.
+	found, err := ReadCatalog(ctx, pool, s.Table) // Another process may have migrated while we waited for the lock.
 	switch {
 	case err != nil:
 		return nil, err
@@ -48,7 +50,7 @@ func (s Schema) applyMigration(ctx context.Context, pool *pgxpool.Pool, m Migrat
 			return nil, err
 		}
 		return []string{m.File}, nil
-	case len(columnProblems(m, found)) > 0: // Its indexes may need these columns.
+	case len(columnProblems(m, found)) > 0: // Skip the indexes, which may depend on the missing or altered columns.
 		return nil, nil
 	}
 	for _, want := range m.Indexes {
@@ -56,7 +58,7 @@ func (s Schema) applyMigration(ctx context.Context, pool *pgxpool.Pool, m Migrat
 		if found.hasValidIndex(want) || old.Valid { // A valid index is never dropped: it may be the user's.
 			continue
 		}
-		if exists { // A build was interrupted. IF NOT EXISTS would take its remains for the index.
+		if exists { // An interrupted build left an invalid index, which IF NOT EXISTS would not replace.
 			if _, err := pool.Exec(ctx, "DROP INDEX CONCURRENTLY "+old.FullName); err != nil {
 				return added, err
 			}
@@ -70,7 +72,8 @@ func (s Schema) applyMigration(ctx context.Context, pool *pgxpool.Pool, m Migrat
 }
 
 const (
-	// While ALTER TABLE waits for a long transaction, every worker waits behind it. So it soon gives up and pauses.
+	// While ALTER TABLE is blocked by a long transaction, every worker's queries queue up behind it. The migration
+	// therefore uses a short lock timeout and pauses before retrying.
 	setLockTimeoutSQL = `SET LOCAL lock_timeout = '500ms';`
 	lockRetryInterval = time.Second
 	maxLockTries      = 40
@@ -78,7 +81,7 @@ const (
 	codeLockNotAvailable = "55P03"
 )
 
-// runMigrationFile runs a file in one transaction.
+// runMigrationFile runs a migration file in a single transaction, retrying after lock timeouts.
 func (s Schema) runMigrationFile(ctx context.Context, pool *pgxpool.Pool, file string) error {
 	statements, err := fs.ReadFile(s.Files, file)
 	if err != nil {
@@ -105,25 +108,25 @@ func wrapMigrationError(ctx context.Context, err error) error {
 	return WithAdvice(ctx, err)
 }
 
-// The lock belongs to a transaction, because a pooler would lose track of a session's lock. The transaction is idle for
-// as long as an index is built, so it lifts the limit on that.
+// tryLockSQL takes a transaction-level advisory lock, because session-level locks do not work behind a connection
+// pooler. It also disables the idle timeout, since the transaction sits idle while indexes are being built.
 const tryLockSQL = `SELECT pg_try_advisory_xact_lock(x'636c61696d'::bigint), -- "claim"; others lock other numbers
 	set_config('idle_in_transaction_session_timeout', '0', true)`
 
-// lockMigrations waits until no other process migrates in this database.
+// lockMigrations acquires the database's migration lock, waiting for any other process that is migrating.
 //
-// CREATE INDEX CONCURRENTLY waits for every older snapshot in the database. So neither the lock's holder nor those who
-// wait for it may keep a snapshot, or they would wait for each other. That is why this function polls.
+// It polls instead of blocking on the lock because CREATE INDEX CONCURRENTLY waits for every older snapshot in the
+// database. If the lock's holder or any of its waiters held a snapshot, the migration would deadlock.
 func lockMigrations(ctx context.Context, pool *pgxpool.Pool) (unlock func(), err error) {
 	pooled, err := pool.Acquire(ctx)
 	if err != nil {
 		return nil, err
 	}
-	conn := pooled.Hijack() // The work needs a connection too, and the pool may allow only one.
+	conn := pooled.Hijack() // The migration needs its own connection, and the pool may allow only one.
 	unlock = func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), CallTimeout)
 		defer cancel()
-		_ = conn.Close(ctx) // The server rolls back, which frees the lock.
+		_ = conn.Close(ctx) // The server rolls back, which releases the lock.
 	}
 	const pollEvery = 100 * time.Millisecond
 	for {
@@ -141,7 +144,7 @@ func lockMigrations(ctx context.Context, pool *pgxpool.Pool) (unlock func(), err
 	}
 }
 
-// beginWithMigrationLock leaves a transaction open if it gets the lock.
+// beginWithMigrationLock tries to take the migration lock in a new transaction, which it leaves open on success.
 func beginWithMigrationLock(ctx context.Context, conn *pgx.Conn) (locked bool, err error) {
 	tx, err := conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
 	if err != nil {

@@ -10,23 +10,24 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A Schema is a table as this release needs it, and the migrations that lead there.
+// A Schema describes the table that this release requires and the migrations that produce it.
 //
-// No version is stored. The server's catalog tells which migrations have run, whichever tool has run them.
-// That works, and older releases keep working, because every migration after the first follows these rules:
+// No schema version is stored. Instead, the system catalog shows which migrations have been applied, regardless of
+// which tool applied them. For this to work, and for older releases to keep working, every migration after the first
+// must follow these rules:
 //
-//   - It only adds. It adds either columns or one index.
-//   - A new column allows NULL or has a constant default. Older releases can then insert rows, and the server need not
-//     rewrite the table. The file begins with SET LOCAL lock_timeout, for those who run it with their own tool.
-//   - A new index is one CREATE INDEX CONCURRENTLY, which blocks no worker and cannot run in a transaction.
-//   - It never changes after its release. tests/compat pins each file.
+//   - It is purely additive, and adds either columns or a single index.
+//   - A new column allows NULL or has a constant default, so older releases can still insert rows and the server need
+//     not rewrite the table. The file begins with SET LOCAL lock_timeout for users who apply it with their own tool.
+//   - A new index is a single CREATE INDEX CONCURRENTLY, which does not block workers and cannot run in a transaction.
+//   - The file never changes once it is released. tests/compat pins each file.
 type Schema struct {
-	Table      string // without a schema
+	Table      string // unqualified table name
 	Files      fs.FS
 	Migrations []Migration
 }
 
-// A Migration is a file of SQL, and what the file adds.
+// A Migration describes a SQL file and the columns and indexes that it adds.
 type Migration struct {
 	File    string
 	Columns []Column
@@ -36,47 +37,47 @@ type Migration struct {
 // A Column is a column as the catalog describes it.
 type Column struct {
 	Name string
-	Type string // followed by NOT NULL or GENERATED, if it is so
+	Type string // SQL type, followed by NOT NULL or GENERATED where applicable
 }
 
 // An Index is an index as the catalog describes it.
 type Index struct {
 	Name   string
 	Unique bool
-	Using  string // the rest of its CREATE INDEX after USING, as pg_get_indexdef spells it
+	Using  string // the part of the index definition after USING, as printed by pg_get_indexdef
 }
 
-// sameDefinition ignores the names, because tools rename indexes.
+// sameDefinition reports whether two indexes are equivalent. It ignores their names because some tools rename indexes.
 func (i Index) sameDefinition(other Index) bool {
 	return i.Unique == other.Unique && sameSQL(i.Using, other.Using)
 }
 
-// sameSQL compares two texts of the catalog. It ignores quotes, which depend on the server's settings.
+// sameSQL compares two SQL fragments from the catalog. It ignores quoting, which depends on the server's settings.
 func sameSQL(a, b string) bool {
 	return strings.ReplaceAll(a, `"`, "") == strings.ReplaceAll(b, `"`, "")
 }
 
-// A CatalogTable is a table as the server has it. It is empty if there is no such table.
+// A CatalogTable describes a table as it exists in the database. It is empty if the table does not exist.
 type CatalogTable struct {
 	Columns []CatalogColumn
 	Indexes []CatalogIndex
 }
 
-// A CatalogColumn is a column that the server has.
+// A CatalogColumn is a column that exists in the database.
 type CatalogColumn struct {
 	Column
-	Required bool // an INSERT must give it a value
+	Required bool // whether an INSERT must supply a value for the column
 }
 
-// A CatalogIndex is an index that the server has.
+// A CatalogIndex is an index that exists in the database.
 type CatalogIndex struct {
 	Index
-	FullName string // quoted, and with its schema
-	Valid    bool   // false while it is built, and after its build has failed
+	FullName string // quoted and schema-qualified
+	Valid    bool   // false while the index is being built or if its build failed
 }
 
-// Every role may read these parts of the catalog. An index's storage parameters are left out, so users can tune them.
-// A deferrable key does not count as unique, because ON CONFLICT cannot use it.
+// selectCatalog uses only catalog tables that every role can read. It omits index storage parameters so that users can
+// tune them. A deferrable key does not count as unique, because ON CONFLICT cannot use it.
 const selectCatalog = `SELECT json_build_object(
 	'Columns', (SELECT json_agg(json_build_object(
 			'Name', attname,
@@ -92,7 +93,7 @@ const selectCatalog = `SELECT json_build_object(
 			'Valid', indisvalid) ORDER BY indexrelid)
 		FROM pg_index JOIN pg_class ON oid = indexrelid WHERE indrelid = to_regclass($1)))`
 
-// ReadCatalog describes a table.
+// ReadCatalog reads a table's columns and indexes from the system catalog.
 func ReadCatalog(ctx context.Context, db Querier, table string) (found CatalogTable, err error) {
 	err = ScanRow(ctx, db, selectCatalog, []any{table}, &found)
 	return found, err
@@ -106,14 +107,13 @@ func (c CatalogTable) column(name string) (CatalogColumn, bool) {
 	return c.Columns[at], true
 }
 
-// hasValidIndex reports whether queries can use the index, under any name.
+// hasValidIndex reports whether the table has a usable index with want's definition, under any name.
 func (c CatalogTable) hasValidIndex(want Index) bool {
 	return slices.ContainsFunc(c.Indexes, func(found CatalogIndex) bool {
 		return found.Valid && found.sameDefinition(want)
 	})
 }
 
-// indexWithSameName returns the index that has the name of a wanted one.
 func (c CatalogTable) indexWithSameName(want Index) (CatalogIndex, bool) {
 	at := slices.IndexFunc(c.Indexes, func(found CatalogIndex) bool { return found.Name == want.Name })
 	if at < 0 {
@@ -122,8 +122,8 @@ func (c CatalogTable) indexWithSameName(want Index) (CatalogIndex, bool) {
 	return c.Indexes[at], true
 }
 
-// needsMigration reports whether a migration that adds columns has not run.
-// It runs in a transaction, so it adds all or none.
+// needsMigration reports whether m adds columns and has not been applied yet. Such a migration runs in a transaction,
+// so finding any one of its columns proves that it was applied.
 func (c CatalogTable) needsMigration(m Migration) bool {
 	return len(m.Columns) > 0 && !slices.ContainsFunc(m.Columns, func(want Column) bool {
 		_, exists := c.column(want.Name)
@@ -131,8 +131,9 @@ func (c CatalogTable) needsMigration(m Migration) bool {
 	})
 }
 
-// Check compares the table with a schema. A difference wraps [store.ErrMisconfigured], and says what to do.
-// Further columns and indexes are no difference: a newer release or the user has added them.
+// Check compares the table with s. If they differ, the error wraps [store.ErrMisconfigured] and explains how to fix the
+// table. Extra columns and indexes are allowed, because a newer release or the user may have added them, unless a
+// column requires a value on insert.
 func (t *Table) Check(ctx context.Context, s Schema) error {
 	name, err := t.FullName(ctx)
 	if err != nil {
@@ -174,8 +175,8 @@ func (s Schema) compareWithCatalog(found CatalogTable) error {
 	return fmt.Errorf("%w: table %s: %s", store.ErrMisconfigured, s.Table, strings.Join(problems, "; "))
 }
 
-// columnProblems finds what somebody has changed after a migration. The advice never says to make the table anew:
-// without its records, finished operations would run again.
+// columnProblems reports the columns that were dropped or altered after m added them. It never advises recreating the
+// table, because losing the records would let finished operations run again.
 func columnProblems(m Migration, found CatalogTable) (problems []string) {
 	for _, want := range m.Columns {
 		switch got, exists := found.column(want.Name); {

@@ -10,11 +10,12 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// A switchover may turn the old primary read-only and leave its connections open. Only a new connection looks for the
-// new primary. A write notices the change by its error. A read would succeed, and show the old server's rows for as
-// long as the connection lives. So every read asks whether its server is read-only, in the same round trip.
+// A switchover may make the old primary read-only without closing its connections, and only new connections discover
+// the new primary. A write on an old connection fails, which reveals the switchover, but reads would keep returning
+// stale rows for the life of the connection. Every read therefore checks, in the same round trip, whether its server is
+// read-only.
 
-// ResetIfReadOnly closes the pool's connections if err says that the server cannot write.
+// ResetIfReadOnly closes the pool's connections if err indicates that the server is read-only.
 func (t *Table) ResetIfReadOnly(err error) {
 	const readOnlyTransaction = "25006"
 	if SQLState(err) == readOnlyTransaction {
@@ -24,8 +25,9 @@ func (t *Table) ResetIfReadOnly(err error) {
 
 var errStaleConnection = errors.New("the server has turned read-only")
 
-// Read runs a statement that only reads, and gives its rows to scan. If an old connection leads to a read-only server,
-// Read uses a new one. It accepts that connection's server, because an operator may read from a replica on purpose.
+// Read runs a read-only statement and passes its rows to scan. If an existing connection points to a read-only server,
+// Read retries on a new connection. It then accepts the result even from a read-only server, because an operator may
+// have connected to a replica on purpose.
 func (t *Table) Read(ctx context.Context, statement string, args []any, scan func(pgx.Rows) error) error {
 	for {
 		resets := t.failover.resetCount()
@@ -36,7 +38,7 @@ func (t *Table) Read(ctx context.Context, statement string, args []any, scan fun
 				return err
 			}
 			if !t.failover.acceptsRead(readOnly, resets, t.Pool.Reset) {
-				return errStaleConnection // The batch then skips scan.
+				return errStaleConnection // Returning an error stops the batch from calling scan.
 			}
 			return nil
 		})
@@ -67,14 +69,15 @@ type lazyRow func(into ...any) error
 
 func (r lazyRow) Scan(into ...any) error { return r(into...) }
 
-// primaryRecheckInterval is how long reads stay on a read-only server. Its address may lead to the new primary by then.
+// primaryRecheckInterval is how long reads keep using a read-only server before reconnecting, in case the address now
+// points to the new primary.
 const primaryRecheckInterval = time.Minute
 
-// A failoverDetector decides when reads need new connections.
+// A failoverDetector decides when the pool must be reset so that reads reach the new primary.
 type failoverDetector struct {
 	mu          sync.Mutex
 	resets      int
-	nextResetAt time.Time // zero while the server can write, so that the first read-only response resets the pool
+	nextResetAt time.Time // zero while the server is writable, so the first read-only response resets the pool
 }
 
 func (d *failoverDetector) resetCount() int {
@@ -83,13 +86,13 @@ func (d *failoverDetector) resetCount() int {
 	return d.resets
 }
 
-// acceptsRead reports whether a read may use its server's response. resets is the resetCount from before the read.
-// If it returns false, the pool has been reset since the read began.
+// acceptsRead reports whether the result of a read can be used. resets is the value that resetCount returned before the
+// read. If acceptsRead returns false, the pool has been reset since the read began.
 func (d *failoverDetector) acceptsRead(readOnly bool, resets int, reset func()) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
-	case resets != d.resets: // The connection is from before another read's reset.
+	case resets != d.resets: // Another read reset the pool in the meantime, so this connection may be stale.
 		return !readOnly
 	case !readOnly:
 		d.nextResetAt = time.Time{}

@@ -19,14 +19,15 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A Table runs statements on one of claimonce's tables. Some run in the application's own transaction, whose
-// search_path could lead to another table of the same name. So a Table resolves its full name once, by the pool's
-// search_path at the first call. Such a transaction then reaches the right table, or fails if it is in another
-// database. It is safe for concurrent use.
+// A Table runs statements on one of claimonce's tables. It is safe for concurrent use.
+//
+// Some statements run in the application's own transaction, whose search_path could resolve to a different table with
+// the same name. A Table therefore looks up its fully qualified name on first use, using the pool's search_path. The
+// application's transaction then either reaches the right table or, if it is on a different database, fails.
 type Table struct {
 	Pool      *pgxpool.Pool
-	Name      string // without a schema
-	ConfigErr error  // why there is no pool; every call returns it
+	Name      string // unqualified table name
+	ConfigErr error  // set if the pool could not be created; returned by every call
 
 	fullName    atomic.Pointer[string]
 	replication replicationWaiter
@@ -36,7 +37,8 @@ type Table struct {
 const selectFullName = `SELECT format('%I.%s.%I', current_database(), relnamespace::regnamespace, relname)
 	FROM pg_class WHERE oid = $1::text::regclass`
 
-// FullName returns the quoted name with its database and schema. It calls the database until it has succeeded once.
+// FullName returns the table's quoted name, qualified with its database and schema. The name is cached after the first
+// successful lookup.
 func (t *Table) FullName(ctx context.Context) (string, error) {
 	if t.ConfigErr != nil {
 		return "", t.ConfigErr
@@ -57,8 +59,8 @@ func (t *Table) QualifyTableName(ctx context.Context, statement string) (string,
 	return strings.ReplaceAll(statement, t.Name, name), err
 }
 
-// Query is [ScanRow] for a statement that names the table. On the pool, a SELECT goes through [Table.Read], which
-// avoids stale rows from the old primary after a switchover.
+// Query is like [ScanRow], but first qualifies the table's name in the statement. If db is the pool, a SELECT goes
+// through [Table.Read] to avoid reading stale rows from the old primary after a switchover.
 func (t *Table) Query(ctx context.Context, db Querier, statement string, args []any, into ...any) error {
 	if db == t.Pool && strings.HasPrefix(statement, "SELECT") {
 		db = t.Reader()
@@ -71,10 +73,11 @@ func (t *Table) Query(ctx context.Context, db Querier, statement string, args []
 	return err
 }
 
-// CallTimeout ends a call on a connection that went silent, in time for a retry within the default lease.
+// CallTimeout limits each database call, so that a call on an unresponsive connection can be retried before the default
+// lease expires.
 const CallTimeout = 10 * time.Second
 
-// A Querier is the pool, a [Table.Reader] or a transaction.
+// A Querier runs single-row queries. It can be the pool, a [Table.Reader] or a transaction.
 type Querier interface {
 	QueryRow(ctx context.Context, statement string, args ...any) pgx.Row
 }
@@ -89,7 +92,8 @@ func ScanRow(ctx context.Context, db Querier, statement string, args []any, into
 		autocommit = true
 	}
 	for {
-		// If the default isolation level is above READ COMMITTED, the loser of a race must repeat its statement.
+		// If the default isolation level is stricter than READ COMMITTED, a statement that loses a race must be
+		// retried.
 		const serializationFailure = "40001"
 		err := db.QueryRow(ctx, statement, args...).Scan(into...)
 		if !autocommit || SQLState(err) != serializationFailure {
@@ -98,7 +102,7 @@ func ScanRow(ctx context.Context, db Querier, statement string, args []any, into
 	}
 }
 
-// SQLState returns the SQLSTATE of a server's error, or "". The codes are listed at
+// SQLState returns the SQLSTATE code of a server error, or "" if err has none. The codes are listed at
 // https://www.postgresql.org/docs/current/errcodes-appendix.html
 func SQLState(err error) string {
 	var coded interface{ SQLState() string } // pgx and lib/pq
@@ -112,7 +116,7 @@ func SQLState(err error) string {
 	return ""
 }
 
-// WithAdvice adds [store.ErrMisconfigured] and advice to an error that only an operator can fix.
+// WithAdvice wraps an error that only an operator can fix with [store.ErrMisconfigured] and advice on how to fix it.
 func WithAdvice(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		return fmt.Errorf("%w: %w", ctx.Err(), err)
@@ -131,7 +135,7 @@ func WithAdvice(ctx context.Context, err error) error {
 		advice = "grant the privileges that docs/postgres.md lists"
 	case "28000", "28P01", "3D000": // invalid authorization, password or database
 		advice = "correct the user, password or database of the connection"
-	case "26000", "42P05": // a prepared statement is missing, or exists already
+	case "26000", "42P05": // a prepared statement is missing or already exists
 		advice = "behind a connection pooler, add default_query_exec_mode=exec to the URL"
 	case "54000": // program_limit_exceeded
 		return fmt.Errorf("%w: %w", store.ErrTooLarge, err)
@@ -147,7 +151,8 @@ func configError(err error, advice string) error {
 
 const escapePrefix = "base64:"
 
-// EscapeText makes any bytes fit into text and jsonb, which reject NUL and invalid UTF-8. Ordinary text stays readable.
+// EscapeText encodes arbitrary bytes for text and jsonb columns, which reject NUL and invalid UTF-8. Ordinary text is
+// returned unchanged.
 func EscapeText(s string) string {
 	if utf8.ValidString(s) && !strings.Contains(s, "\x00") && !strings.HasPrefix(s, escapePrefix) {
 		return s
@@ -165,12 +170,12 @@ func UnescapeText(s string) (string, error) {
 	return string(raw), err
 }
 
-// BatchSize is how many rows a statement handles by default.
+// BatchSize is the default number of rows processed by one statement.
 const BatchSize = 1000
 
-// Sweep deletes expired rows, because PostgreSQL has no TTL. It repeats a statement until it finds less than a full
-// batch. The statement gets the batch size as $1, followed by args. It returns how many rows it found and how many it
-// deleted.
+// Sweep deletes expired rows, which is necessary because PostgreSQL has no TTL. It runs statement repeatedly until it
+// finds less than a full batch. The statement receives the batch size as $1, followed by args, and must return the
+// number of rows found and the number deleted.
 func (t *Table) Sweep(ctx context.Context, statement string, args ...any) (total int, err error) {
 	for {
 		var found, deleted int
@@ -184,7 +189,7 @@ func (t *Table) Sweep(ctx context.Context, statement string, args ...any) (total
 	}
 }
 
-// RunSweeper calls sweep now and about once a minute, until ctx ends. A nil logger means [slog.Default].
+// RunSweeper calls sweep immediately and then about once a minute until ctx is done. A nil logger means [slog.Default].
 func RunSweeper(ctx context.Context, logger *slog.Logger, sweep func(context.Context) (int, error)) {
 	logger = cmp.Or(logger, slog.Default())
 	for {

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A MigrationSuite tests the migrations of one table. The packages postgres and pgaudit each fill it with their own SQL
+// A MigrationSuite tests the migrations of one table. The postgres and pgaudit packages each run it with their own SQL
 // files and functions.
 type MigrationSuite struct {
 	Table   string
@@ -25,7 +25,7 @@ type MigrationSuite struct {
 	Check   func(context.Context, *pgxpool.Pool) error
 }
 
-// Run tests that the files, Migrate and Check agree.
+// Run verifies that the SQL files, Migrate and Check are consistent with each other.
 func (m MigrationSuite) Run(t *testing.T) {
 	for name, test := range map[string]func(*testing.T){
 		"many processes run each file once":        m.testRunsOnce,
@@ -67,7 +67,7 @@ func (m MigrationSuite) testRunsOnce(t *testing.T) {
 	}
 }
 
-// poolMigratedFromFiles returns a pool whose table was made from the files alone.
+// poolMigratedFromFiles returns a pool whose table was created by running the SQL files directly, without Migrate.
 func (m MigrationSuite) poolMigratedFromFiles(t *testing.T) *pgxpool.Pool {
 	pool := Pool(t)
 	for _, name := range m.fileNames() {

@@ -27,18 +27,19 @@ fi
 for name in standby primary; do "$bin/pg_ctl" -D "$dir/$name" -m immediate stop >/dev/null 2>&1; done
 `
 
-// A ReplicaPair is a primary and its synchronous standby, for one test of a failover. The store must not act on a write
-// that only the primary has: a failover would lose that claim, and the operation would run again.
+// A ReplicaPair is a primary and its synchronous standby, started for a single failover test. These tests check that
+// the store never relies on a write that exists only on the primary, because a failover would lose the claim and the
+// operation would run again.
 type ReplicaPair struct {
-	PrimaryURL, StandbyURL string // connection URLs; they already have a query
-	MultiHostURL           string // leads to the server that can write
+	PrimaryURL, StandbyURL string // connection URLs, which already include a query string
+	MultiHostURL           string // connects to whichever server is writable
 
 	tb               testing.TB
 	dir              string
 	primary, standby *pgxpool.Pool
 }
 
-// NewReplicaPair starts both servers. That is slow, so begin the test with basetest.SkipIfShort.
+// NewReplicaPair starts both servers. This is slow, so begin the test with basetest.SkipIfShort.
 func NewReplicaPair(tb testing.TB) *ReplicaPair {
 	tb.Helper()
 	dir := pgtest.StartWithScript(tb, pgtest.Initdb, pairScript, "")
@@ -50,52 +51,52 @@ func NewReplicaPair(tb testing.TB) *ReplicaPair {
 	return p
 }
 
-// DisconnectStandby keeps all further writes from the standby.
+// DisconnectStandby stops replication, so that later writes do not reach the standby.
 func (p *ReplicaPair) DisconnectStandby() {
 	p.replicateFrom("")
 	p.WaitUntil(`SELECT count(*) = 0 FROM pg_stat_replication`)
 }
 
-// ReconnectStandby lets the standby catch up.
+// ReconnectStandby resumes replication so that the standby can catch up.
 func (p *ReplicaPair) ReconnectStandby() {
 	p.replicateFrom("user=postgres host=" + p.dir + "/primary")
 	p.WaitUntil(`SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'`)
 }
 
-// Demote turns the primary read-only, and leaves its connections open.
+// Demote makes the primary read-only but leaves its connections open.
 func (p *ReplicaPair) Demote() {
 	pgtest.MustExec(p.tb, p.primary, "ALTER SYSTEM SET default_transaction_read_only = on")
 	pgtest.MustExec(p.tb, p.primary, "SELECT pg_reload_conf()")
 	p.WaitUntil(`SELECT current_setting('transaction_read_only')::boolean`)
-	p.primary.Reset() // The server accepts a new connection only after it has signalled all old ones.
+	p.primary.Reset() // The server accepts a new connection only after it has signaled all existing ones.
 	p.WaitUntil(`SELECT true`)
 }
 
-// Promote makes the standby a primary without a standby. The old primary keeps running.
+// Promote turns the standby into a standalone primary. The old primary keeps running.
 func (p *ReplicaPair) Promote() {
 	if !pgtest.QueryValue[bool](p.tb, p.standby, `SELECT pg_promote(true, 300)`) {
 		p.tb.Fatal("the standby was not promoted")
 	}
 }
 
-// These statements end the commits' waits for the standby. The commits then become visible on the primary, although the
-// standby may not have them.
+// These statements interrupt commits that are waiting for the standby. The commits then become visible on the primary
+// even though they may not have been replicated.
 const (
 	CancelSyncWaitsSQL    = `SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`
 	TerminateSyncWaitsSQL = `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`
-	// CrashServerSQL kills one process. PostgreSQL then ends all others, and recovers from its log.
+	// CrashServerSQL kills one backend, which makes PostgreSQL terminate all the others and run crash recovery.
 	CrashServerSQL = `DO $$ BEGIN IF EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep') THEN
 		EXECUTE format($q$COPY (SELECT WHERE false) TO PROGRAM 'kill -9 %s'$q$, pg_backend_pid()); END IF; END $$`
 )
 
-// ExecRepeatedly runs a statement on the primary again and again, until stop is called or the test ends.
+// ExecRepeatedly runs a statement on the primary in a loop until stop is called or the test ends.
 func (p *ReplicaPair) ExecRepeatedly(statement string) (stop func()) {
 	ctx, cancel := context.WithCancel(p.tb.Context())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		for backoff.Sleep(ctx, pollInterval) {
-			_, _ = p.primary.Exec(context.WithoutCancel(ctx), statement) // It fails while the server restarts.
+			_, _ = p.primary.Exec(context.WithoutCancel(ctx), statement) // Errors are expected during a restart.
 		}
 	}()
 	return func() { cancel(); <-done }

@@ -1,5 +1,5 @@
-// Package pooltest adds to package pgtest what needs pgx: pools, a primary with a standby, and tests of
-// migrations.
+// Package pooltest complements package pgtest with the test helpers that depend on pgx: connection pools, a primary
+// with a standby, and a migration test suite.
 package pooltest
 
 import (
