@@ -28,7 +28,7 @@ func addresses(t *testing.T, variable string) []string {
 	switch {
 	case v != "":
 	case os.Getenv("CI") == "true":
-		t.Fatalf("%s is not set, and CI may not skip", variable)
+		t.Fatalf("%s is not set, and this test must not be skipped in CI", variable)
 	default:
 		t.Skipf("%s is not set: see tests/tools/kafka/README.md", variable)
 	}
@@ -77,7 +77,7 @@ func TestServerTakesOutboxMessages(t *testing.T) {
 		outboxBatch(outboxMessage(topic, "g", 0), large, outboxMessage(topic, "", 2),
 			outboxMessage(topic+"-small", "", 3)))
 	if err != nil {
-		t.Errorf("what the check accepts: %v", err)
+		t.Errorf("send valid messages: %v", err)
 	}
 	large.To = topic + "-small"
 	wantSetup(t, s.Send(t.Context(), outboxBatch(large)), "max.message.bytes")
@@ -88,14 +88,14 @@ func TestServerTakesOutboxMessages(t *testing.T) {
 	}
 	newTopic(t, admin, topic, nil)
 	if err := s.Send(t.Context(), outboxBatch(outboxMessage(topic, "g", 5))); err != nil {
-		t.Errorf("to a topic that was made anew: %v", err)
+		t.Errorf("send to a recreated topic: %v", err)
 	}
 }
 
 func wantSetup(t *testing.T, err error, text string) {
 	t.Helper()
 	if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), text) {
-		t.Errorf("got %v, want ErrMisconfigured that says %q", err, text)
+		t.Errorf("got %v, want ErrMisconfigured containing %q", err, text)
 	}
 }
 

@@ -143,11 +143,11 @@ func TestSenderKeepsCopiesAndGroupsInOnePartition(t *testing.T) {
 		}
 		for key, in := range partitions {
 			if len(in) != 1 {
-				t.Errorf("the key %q is in the partitions %v, want one", key, in)
+				t.Errorf("key %q is in partitions %v, want a single partition", key, in)
 			}
 		}
 		if partitions["g"] == nil || len(partitions) != 6 || len(keys) < 2 {
-			t.Errorf("got keys and partitions %v, want the group, or the message's own key, and not all in one place",
+			t.Errorf("got partitions by key %v, want one key per group or ungrouped message, in several partitions",
 				partitions)
 		}
 	})
@@ -181,7 +181,7 @@ func TestSenderSendsNoTombstones(t *testing.T) {
 			t.Fatal(err)
 		}
 		if all := x.sent("a"); len(all) != 1 || all[0].Value == nil {
-			t.Errorf("got %v, want one record with a value that is empty and not null", all)
+			t.Errorf("got %v, want one record with an empty, non-null value", all)
 		}
 	})
 }
@@ -203,11 +203,11 @@ func TestSenderChecksBeforeItSends(t *testing.T) {
 			"reserved": func(o *dedupe.OutboxMessage) {
 				o.Attributes = map[string]string{"idempotency-key": "v"}
 			},
-			"of dead letters": func(o *dedupe.OutboxMessage) {
+			"dead-letter header": func(o *dedupe.OutboxMessage) {
 				o.Attributes = map[string]string{"claimonce-Sent": "v"}
 			},
-			"no name":         func(o *dedupe.OutboxMessage) { o.Attributes = map[string]string{"": "v"} },
-			"name of no text": func(o *dedupe.OutboxMessage) { o.Attributes = map[string]string{"\xff": "v"} },
+			"no name":        func(o *dedupe.OutboxMessage) { o.Attributes = map[string]string{"": "v"} },
+			"non-UTF-8 name": func(o *dedupe.OutboxMessage) { o.Attributes = map[string]string{"\xff": "v"} },
 		} {
 			bad := outboxMessage("a", "", 1)
 			change(&bad)
@@ -225,7 +225,7 @@ func TestSenderChecksBeforeItSends(t *testing.T) {
 			t.Error(err)
 		}
 		if n := calls.Hits(); n != 0 {
-			t.Errorf("got %d calls, want none before all were checked", n)
+			t.Errorf("got %d calls, want none until all messages are validated", n)
 		}
 	})
 }
@@ -276,7 +276,7 @@ func TestSenderConfigIsChecked(t *testing.T) {
 			s.CheckAtStartup(t.Context()), s.Validate(outboxBatch()), s.Send(t.Context(), outboxBatch()),
 		} {
 			if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), want) {
-				t.Errorf("got %v, want ErrMisconfigured that tells of %q", err, want)
+				t.Errorf("got %v, want ErrMisconfigured containing %q", err, want)
 			}
 		}
 		_ = s.Close(t.Context())
@@ -306,7 +306,7 @@ func TestOperationsWithOneKeyHaveTheirOwnNamesAndGroups(t *testing.T) {
 			}
 		}
 		if groups["mail"] == "" || groups["refund"] == "" || groups["mail"] == groups["refund"] {
-			t.Errorf("got the groups %v, want one for each operation", groups)
+			t.Errorf("got groups %v, want one for each operation", groups)
 		}
 	})
 }

@@ -40,7 +40,7 @@ func TestStopBurnsNoAttempts(t *testing.T) {
 		w.stop()
 		stopped.Store(true)
 		x.start()
-		x.await("the next worker has done all", 10*time.Second, func() bool { return x.committed()[0] == 100 })
+		x.await("the next worker commits all records", 10*time.Second, func() bool { return x.committed()[0] == 100 })
 		x.once(100)
 		if dead := x.dead(); len(dead) > 0 {
 			t.Errorf("got %d dead letters, want none", len(dead))
@@ -62,7 +62,7 @@ func TestStopLetsHandlersEnd(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		w.stop()
 		if got := x.committed()[0]; got != 10 {
-			t.Errorf("%d is committed, want all 10 that ran", got)
+			t.Errorf("got committed offset %d, want 10", got)
 		}
 		x.once(10)
 	})
@@ -117,13 +117,13 @@ func TestOrder(t *testing.T) {
 					w.stop()
 					w = next
 				}
-				x.await("all are done", 10*time.Minute, func() bool { return len(x.ran()) == 120 })
+				x.await("all records are processed", 10*time.Minute, func() bool { return len(x.ran()) == 120 })
 				x.once(120)
 				if (mixed == 0) != (c.keys > 0) {
-					t.Errorf("%d came before an earlier one", mixed)
+					t.Errorf("%d records ran out of order", mixed)
 				}
 				if limit := 2 * c.keys; c.keys > 0 && most > limit || c.keys == 0 && most < 10 {
-					t.Errorf("%d ran at a time", most)
+					t.Errorf("%d handlers ran concurrently", most)
 				}
 			})
 		})
@@ -151,21 +151,21 @@ func TestNullValues(t *testing.T) {
 		null, empty, text := job("", "null", 0), job("", "empty", 0), job("", "text", 0)
 		null.Value, empty.Value, text.Value = nil, []byte{}, []byte("null")
 		x.produce(null, empty, text)
-		x.await("they are done", time.Minute, func() bool { return x.committed()[0] == 3 })
+		x.await("the records are processed", time.Minute, func() bool { return x.committed()[0] == 3 })
 		x.once(3)
 		// Reuse the keys with the values swapped. Each record must count as a different request.
 		again := []*kgo.Record{job("", "null", 0), job("", "empty", 0), job("", "text", 0)}
 		again[0].Value, again[1].Value, again[2].Value = []byte{}, []byte("null"), nil
 		x.produce(again...)
-		x.await("they are rejected", time.Minute, func() bool { return x.committed()[0] == 6 })
+		x.await("the reused keys are rejected", time.Minute, func() bool { return x.committed()[0] == 6 })
 		dead := x.dead()
 		if len(dead) != 3 {
-			t.Fatalf("got %d dead letters, want 3: a value that was changed is another request", len(dead))
+			t.Fatalf("got %d dead letters, want 3: a different value is a different request", len(dead))
 		}
 		for _, r := range dead {
 			if header(r, deadletter.AttributeReason) != deadletter.KeyReuse ||
 				(r.Value == nil) != (header(r, keyHeader) == "text") {
-				t.Errorf("got a dead letter of %s with value %#v as %s",
+				t.Errorf("got a dead letter for %s with value %#v and reason %s",
 					header(r, keyHeader), r.Value, header(r, deadletter.AttributeReason))
 			}
 		}
@@ -193,7 +193,7 @@ func TestAttemptsAreBounded(t *testing.T) {
 		x.await("two attempts are made", time.Minute, func() bool { return attempts.Load() == 2 && len(x.ran()) == 2 })
 		w.stop()
 		x.start()
-		x.await("it is given up", 10*time.Minute, func() bool { c := x.committed(); return c[0] == 3 && c[1] == 1 })
+		x.await("retries run out", 10*time.Minute, func() bool { c := x.committed(); return c[0] == 3 && c[1] == 1 })
 		dead := x.dead()
 		if attempts.Load() != 4 || len(dead) != 1 ||
 			header(dead[0], deadletter.AttributeReason) != deadletter.Exhausted {
@@ -215,9 +215,9 @@ func TestOnlyATombstoneIsSkipped(t *testing.T) {
 		stub.Headers = append(stub.Headers, kgo.RecordHeader{Key: deadletter.AttributeStub, Value: []byte("2000000")})
 		x.produce(tombstone, empty, keyless, stub)
 		x.start()
-		x.await("the position moves", time.Minute, func() bool { return x.committed()[0] == 4 })
+		x.await("all offsets are committed", time.Minute, func() bool { return x.committed()[0] == 4 })
 		if got, want := x.ran(), map[string]int{"empty": 1, "keyless": 1}; !maps.Equal(got, want) {
-			t.Errorf("got the effects %v, want %v", got, want)
+			t.Errorf("got effects %v, want %v", got, want)
 		}
 		if dead := x.dead(); len(dead) != 1 || header(dead[0], keyHeader) != "stub" {
 			t.Errorf("got %d dead letters, want only the stub", len(dead))

@@ -67,11 +67,11 @@ func TestRetriesAndDeadLettersKeepTheirFirstTopic(t *testing.T) {
 		x.produce(job("ann", "a", 0))
 		x.produceTo("more", job("bob", "b", 0), forged)
 		x.start()
-		x.await("all are dead", 5*time.Minute, func() bool { return len(x.dead()) == 3 })
+		x.await("all records are dead-lettered", 5*time.Minute, func() bool { return len(x.dead()) == 3 })
 
 		want := []string{"a jobs ann", "a jobs ann", "b more bob", "b more bob", "c more eve", "c more eve"}
 		if got := attempts(); !slices.Equal(got, want) {
-			t.Errorf("got the attempts %q, want %q", got, want)
+			t.Errorf("got attempts %q, want %q", got, want)
 		}
 		if retries, err := x.read(t.Context(), "retry"); len(retries) != 3 {
 			t.Errorf("got %d records in the Retry topic (%v), want 3", len(retries), err)
@@ -80,7 +80,7 @@ func TestRetriesAndDeadLettersKeepTheirFirstTopic(t *testing.T) {
 		for _, deadLetter := range x.dead() {
 			if got, want := header(deadLetter, deadletter.AttributeSource),
 				sources[string(deadLetter.Key)]; got != want {
-				t.Errorf("the dead letter of %s: got the source %q, want %q", deadLetter.Key, got, want)
+				t.Errorf("dead letter for %s: got source %q, want %q", deadLetter.Key, got, want)
 			}
 		}
 	})
@@ -96,7 +96,7 @@ func TestProducerCannotChooseTheTopicOfItsDeadLetter(t *testing.T) {
 			Headers: []kgo.RecordHeader{{Key: deadletter.AttributeSource, Value: []byte(claimed)}},
 		}
 		if got := header(kafka.CopyOf(sent, "g", "dead"), deadletter.AttributeSource); got != want {
-			t.Errorf("a record that claims %s: got the source %s, want %s", claimed, got, want)
+			t.Errorf("record with source header %s: got source %s, want %s", claimed, got, want)
 		}
 	}
 }
@@ -128,7 +128,7 @@ func (x *team) leaveARetryOfMore() (attempts func() []string, narrow *member) {
 	narrow = x.start()
 	time.Sleep(29 * time.Minute)
 	if len(attempts()) != 1 || len(x.dead()) != 0 {
-		x.t.Fatalf("got the attempts %q and %d dead letters, want the retry to wait", attempts(), len(x.dead()))
+		x.t.Fatalf("got attempts %q and %d dead letters, want the retry to wait", attempts(), len(x.dead()))
 	}
 	return attempts, narrow
 }
@@ -149,11 +149,11 @@ func TestRetryOfAnUnreadTopicNeverRuns(t *testing.T) {
 	t.Parallel()
 	onTwoTopics(t, func(t *testing.T, x *team) {
 		attempts, _ := x.leaveARetryOfMore()
-		x.await("the retry is dead", 5*time.Minute, func() bool { return len(x.dead()) == 1 })
+		x.await("the retry is dead-lettered", 5*time.Minute, func() bool { return len(x.dead()) == 1 })
 		deadLetter := x.dead()[0]
 		source, detail := header(deadLetter, deadletter.AttributeSource), header(deadLetter, deadletter.AttributeDetail)
 		if len(attempts()) != 1 || source != "more/0/0" || !strings.Contains(detail, "MoreTopics") {
-			t.Errorf("got the attempts %q and a dead letter from %s: %s; want one attempt, its topic and advice",
+			t.Errorf("got attempts %q and a dead letter from %s: %s; want one attempt, its topic and advice",
 				attempts(), source, detail)
 		}
 	})

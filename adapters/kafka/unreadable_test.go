@@ -72,11 +72,11 @@ func (x *team) passesUnreadable(size int, opts ...kgo.Opt) {
 	x.produce(job("a", "after", 0))
 	x.sendBatch(zeros(3, size), opts...)
 	w := x.start()
-	x.await("the position passes both batches", time.Minute, func() bool { return x.committed()[0] == 8 })
+	x.await("the committed offset passes both batches", time.Minute, func() bool { return x.committed()[0] == 8 })
 	w.stop()
 	x.start()
 	x.produce(job("a", "after-restart", 0))
-	x.await("the next worker reads on", time.Minute, func() bool { return x.committed()[0] == 9 })
+	x.await("the next worker resumes consuming", time.Minute, func() bool { return x.committed()[0] == 9 })
 	x.once(3)
 	dead := x.dead()
 	if len(dead) != 2 {
@@ -85,7 +85,7 @@ func (x *team) passesUnreadable(size int, opts ...kgo.Opt) {
 	if r := dead[0]; header(r, deadletter.AttributeStub) != "offsets 1 to 3" ||
 		header(r, deadletter.AttributeSource) != x.kafka.Topic+"/0/1" ||
 		!strings.Contains(header(r, deadletter.AttributeDetail), "MaxDecompressBatchBytes") {
-		x.t.Errorf("got %q, want the offsets and what to do", r.Headers)
+		x.t.Errorf("got %q, want the offsets and advice", r.Headers)
 	}
 }
 
@@ -120,11 +120,11 @@ func TestBatchWaitsForItsStub(t *testing.T) {
 		h := w.worker.Health()
 		w.stop()
 		if h.Ready() || stalls == 0 {
-			t.Errorf("got ready %v and %d stalls, want the fault in both", h.Ready(), stalls)
+			t.Errorf("got ready %v and %d stalls, want not ready and at least one stall", h.Ready(), stalls)
 		}
 		x.kafka.Options = x.options
 		x.start()
-		x.await("all run", time.Minute, func() bool { return x.committed()[0] == 4 })
+		x.await("all records are processed", time.Minute, func() bool { return x.committed()[0] == 4 })
 		x.once(4)
 	})
 }
@@ -154,7 +154,7 @@ func TestManyLargeBatchesDoNotFillTheMemory(t *testing.T) {
 		if got := seen.Load(); got == 0 || got > 5*smallLimit {
 			t.Errorf("got %d bytes in memory, want 1 to %d", got, 5*smallLimit)
 		}
-		x.await("all run", 5*time.Minute, func() bool { return x.committed()[0] == 12 })
+		x.await("all records are processed", 5*time.Minute, func() bool { return x.committed()[0] == 12 })
 		x.once(12)
 	})
 }
@@ -192,7 +192,7 @@ func TestAckOfABatchWritesItsStub(t *testing.T) {
 			err = s.Ack(t.Context(), got[0])
 		}
 		if err = errors.Join(err, s.Close(t.Context())); err != nil || len(x.dead()) != 1 || x.committed()[0] != 3 {
-			t.Errorf("got %v, %d dead letters and position %d, want one stub and 3",
+			t.Errorf("got %v, %d dead letters and committed offset %d, want one stub and offset 3",
 				err, len(x.dead()), x.committed()[0])
 		}
 	})

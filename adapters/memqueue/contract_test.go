@@ -29,7 +29,7 @@ func contractQueue() *adaptertest.Queue {
 		DeadLetters: func(context.Context) ([]adaptertest.DeadLetter, error) { return dead(q), nil },
 		Revoke: func(_ context.Context, m *queue.Message) error {
 			if !q.Revoke(m.ID) {
-				return errors.New("nobody holds it")
+				return errors.New("no source holds the message")
 			}
 			return nil
 		},

@@ -71,7 +71,7 @@ func TestAReceiptOfAnotherQueueSettlesNothing(t *testing.T) {
 		}
 	}
 	if two.Len() != 1 {
-		t.Errorf("got %d messages, want the one untouched", two.Len())
+		t.Errorf("got %d messages, want the unacked message to remain", two.Len())
 	}
 }
 
@@ -132,7 +132,7 @@ func TestCloseWakesAWorkerThatWaits(t *testing.T) {
 		})
 		take(t, two, 1)
 		if got := time.Since(before); got != time.Second {
-			t.Errorf("the message came after %v, want it when the other closed", got)
+			t.Errorf("got the message after %v, want it as soon as the other source closed", got)
 		}
 	})
 }
@@ -149,7 +149,7 @@ func TestCloseLeavesWhatWasTakenOver(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := two.Ack(t.Context(), m); err != nil {
-			t.Errorf("got %v, want the taker to hold it still", err)
+			t.Errorf("got %v, want the second source to still hold the message", err)
 		}
 	})
 }
@@ -170,7 +170,7 @@ func TestWhatAQueueTells(t *testing.T) {
 		t.Fatal(err)
 	}
 	if q.Len() != 1 || q.ReceiveCount(ids[0]) != 0 {
-		t.Errorf("got %d messages and %d receives, want one message left and none of the dead one",
+		t.Errorf("got %d messages and %d receives, want one message left and no receives for the dead letter",
 			q.Len(), q.ReceiveCount(ids[0]))
 	}
 	dead := q.DeadLetters()
@@ -183,7 +183,7 @@ func TestWhatAQueueTells(t *testing.T) {
 		t.Errorf("got %q after a reader changed its copy", got)
 	}
 	if m := take(t, s, 1)[0]; m.ID != ids[1] {
-		t.Errorf("got %s, want the next of the group after its head was dead-lettered", m.ID)
+		t.Errorf("got %s, want the group's second message after the first was dead-lettered", m.ID)
 	}
 }
 
@@ -193,7 +193,7 @@ func TestOfAGroupSeveralCanComeInOneReceive(t *testing.T) {
 	ids := q.Send(memqueue.Message{Group: "a"}, memqueue.Message{Group: "b"}, memqueue.Message{Group: "a"})
 	for i, m := range take(t, q.Open(), 3) {
 		if m.ID != ids[i] {
-			t.Errorf("got %s in place %d, want %s", m.ID, i, ids[i])
+			t.Errorf("got %s at index %d, want %s", m.ID, i, ids[i])
 		}
 	}
 }
@@ -204,28 +204,28 @@ func TestOnlyWhatIsHeldCanBeRevoked(t *testing.T) {
 		ids := q.Send(memqueue.Message{}, memqueue.Message{})
 		s := q.Open()
 		if q.Revoke(ids[0]) || q.Revoke("nobody") {
-			t.Error("revoked what nobody holds")
+			t.Error("revoked a message that no source holds")
 		}
 		first := take(t, s, 1)[0]
 		if err := s.Nack(t.Context(), first, time.Minute); err != nil {
 			t.Fatal(err)
 		}
 		if q.Revoke(ids[0]) {
-			t.Error("revoked what was requeued: its delay must stand")
+			t.Error("revoked a nacked message, want its delay to be preserved")
 		}
 		second := take(t, s, 1)[0]
 		<-time.After(10 * time.Second)
 		if q.Revoke(ids[1]) {
-			t.Error("revoked what is visible anyway")
+			t.Error("revoked a message that is already visible")
 		}
 		select {
 		case <-second.Revoked:
-			t.Error("Revoked is closed, although nobody revoked it")
+			t.Error("Revoked is closed, but the message was not revoked")
 		default:
 		}
 		again := take(t, s, 1)[0]
 		if !q.Revoke(ids[1]) {
-			t.Fatal("did not revoke what is held")
+			t.Fatal("failed to revoke a held message")
 		}
 		<-again.Revoked
 		if err := s.Ack(t.Context(), again); !errors.Is(err, queue.ErrNotHeld) {

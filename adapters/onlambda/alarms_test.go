@@ -131,9 +131,9 @@ type incident struct {
 func incidentsOfTheFunction() map[string]incident {
 	always := func() bool { return true }
 	return map[string]incident{
-		"the mapping is off":  {func(s *site) { s.noMapping = true }, "oldest_message"},
-		"the schedule is off": {func(s *site) { s.noSchedule = true }, "no_reconcile"},
-		"the function dies at its start": {func(s *site) {
+		"the mapping is disabled":  {func(s *site) { s.noMapping = true }, "oldest_message"},
+		"the schedule is disabled": {func(s *site) { s.noSchedule = true }, "no_reconcile"},
+		"the function crashes at startup": {func(s *site) {
 			s.f = func(context.Context, json.RawMessage) error { return errBank }
 		}, "no_reconcile no_progress"},
 		"a setting is wrong": {func(s *site) {
@@ -142,11 +142,11 @@ func incidentsOfTheFunction() map[string]incident {
 		"the store is down": {func(s *site) {
 			s.breakTable(awstest.FailBefore("", 500, "InternalServerError"), always)
 		}, "operation_fails no_reconcile"},
-		"IAM denies each write, and one refund waits": {func(s *site) {
+		"IAM denies all writes while one refund is pending": {func(s *site) {
 			s.traffic = every(1000)
 			s.server.Inject(awstest.FailBefore("PutItem", 400, "AccessDeniedException"))
 		}, "operation_fails"},
-		"IAM denies the scheduled run its list": {func(s *site) {
+		"IAM denies the scheduled run's query": {func(s *site) {
 			s.server.Inject(awstest.FailBefore("Query", 400, "AccessDeniedException"))
 		}, "no_reconcile"},
 	}
@@ -154,7 +154,7 @@ func incidentsOfTheFunction() map[string]incident {
 
 func incidentsOfAnOperation() map[string]incident {
 	return map[string]incident{
-		"the provider is down, and one refund waits": {func(s *site) {
+		"the provider is down while one refund is pending": {func(s *site) {
 			s.traffic = every(1000)
 			s.before = failWith(dedupe.Unavailable(errBank))
 		}, "operation_fails"},
@@ -170,7 +170,7 @@ func incidentsOfAnOperation() map[string]incident {
 		"every message is malformed": {func(s *site) {
 			s.traffic = func(int) []string { return []string{""} }
 		}, "operation_fails messages_rejected"},
-		"one outcome is unknown, and nobody can be asked": {func(s *site) {
+		"one outcome is unknown, and there is no lookup function": {func(s *site) {
 			s.deploy(func(c *consumer.Config) { c.Recovery = dedupe.AtMostOnce() })
 			s.after = once("timed-out", errBank)
 			s.send("timed-out")
@@ -209,7 +209,7 @@ func TestEachWayToBeStuckPagesWithinThirtyMinutes(t *testing.T) {
 				fired := s.run(30)
 				for alarm := range strings.FieldsSeq(incident.alarms) {
 					if !slices.Contains(fired, alarm) {
-						t.Errorf("got the alarms %q, want %s", fired, alarm)
+						t.Errorf("got alarms %q, want %s", fired, alarm)
 					}
 				}
 			})
@@ -241,7 +241,7 @@ func TestALateScanRaisesATicket(t *testing.T) {
 
 		<-time.After(25 * time.Hour)
 		if fired := s.run(1); !slices.Equal(fired, []string{"scan_late"}) || !observed.Load() {
-			t.Errorf("got the alarms %q and the event: %v, want scan_late and the event", fired, observed.Load())
+			t.Errorf("got alarms %q, event observed: %v; want scan_late and true", fired, observed.Load())
 		}
 		alarm := s.alarms["scan_late"]
 		if alarm.Actions != "local.ticket_actions" || !alarm.Fires(s.metrics, time.Now().Add(2*time.Hour)) {
@@ -262,7 +262,7 @@ func TestOrdinaryRetriesDeclinesAndQuietHoursPageNobody(t *testing.T) {
 		s.after = once("timed-out", errBank)
 		s.traffic = func(minute int) []string { return map[int][]string{20: {"declined"}, 40: {"timed-out"}}[minute] }
 		if fired = append(fired, s.run(80)...); fired != nil {
-			t.Errorf("got the alarms %q, want none", fired)
+			t.Errorf("got alarms %q, want none", fired)
 		}
 	})
 }

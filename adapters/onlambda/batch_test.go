@@ -70,7 +70,7 @@ func TestAFailedInvocationKeepsOnlyUnfinishedMessages(t *testing.T) {
 		wantError(t, err, "1 of 3 messages will be retried")
 		if text := fmt.Sprintf("%T %v", err, err); !strings.Contains(text, "messagesLeft") ||
 			strings.Contains(text, "secret") {
-			t.Errorf("got %s, want the type messagesLeft, and no text of the handler", text)
+			t.Errorf("got %s, want a messagesLeft error without the handler's error text", text)
 		}
 		if n := len(h.server.Messages(h.name)); n != 1 {
 			t.Errorf("got %d messages, want 1", n)
@@ -146,7 +146,7 @@ func TestAMessageStaysHiddenAfterALongBatchingWindow(t *testing.T) {
 			h.after = func(ctx context.Context, id string) error {
 				err := takes(10*time.Second)(ctx, id)
 				if h.receive(1) != nil {
-					t.Error("the message became visible during its handler")
+					t.Error("the message became visible while its handler was running")
 				}
 				return err
 			}
@@ -206,7 +206,7 @@ func TestAMisconfigurationSaysWhatToDoAndLosesNothing(t *testing.T) {
 			h.send("a")
 			wantError(t, h.invoke(h.process(), h.event(h.receive(1))), text)
 			if len(h.payments()) != 0 || len(h.server.Messages(h.name)) != 1 {
-				t.Errorf("%s: want no payment, and the message in its queue", text)
+				t.Errorf("%s: want no payment and the message still in the queue", text)
 			}
 		})
 	}

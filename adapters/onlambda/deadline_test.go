@@ -30,7 +30,7 @@ func TestTheDeadlineLeavesNoUnknownOutcome(t *testing.T) {
 			h.poll(mapping{partial: true})
 			h.wantPaid(0, numbered(n)...)
 			if took, asked := time.Since(began), h.lookups.Load(); asked != 0 || took > each*time.Duration(n+1) {
-				t.Errorf("%d refunds of %v: got %d unknown in %v, want none and no pause", n, each, asked, took)
+				t.Errorf("%d refunds of %v: got %d lookups in %v, want no lookups or delays", n, each, asked, took)
 			}
 		})
 	}
@@ -147,7 +147,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 			_ = h.invoke(f, event)
 			left := goroutines() - before
 			if left != 0 || trail.Counts().Waiting != 0 || sink.entries.Load() == entries {
-				t.Errorf("got %d more goroutines and the trail %+v, want all entries written", left, trail.Counts())
+				t.Errorf("got %d leaked goroutines and audit counts %+v, want a full flush", left, trail.Counts())
 			}
 			<-time.After(10 * time.Minute)
 		}
@@ -207,7 +207,7 @@ func TestAHandlerThatUsesUpItsInvocationUsesUpAnAttempt(t *testing.T) {
 		h.wantPaid(1, numbered(9)...)
 		listed := h.record("slow").Attention.Reasons != 0
 		if took := time.Since(began); *runs != 25 || !listed || took < time.Hour {
-			t.Errorf("got %d runs in %v, listed: %t; want 25 with a back-off, and a listed record", *runs, took, listed)
+			t.Errorf("got %d runs in %v, listed: %t; want 25 with backoff and a listed record", *runs, took, listed)
 		}
 	})
 }

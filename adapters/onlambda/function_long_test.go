@@ -31,7 +31,7 @@ func TestTheProcessReallyEnds(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), must(os.Executable()), "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), child+"=1")
 	if out, err := cmd.CombinedOutput(); err == nil || !strings.HasPrefix(string(out), "onlambda: exiting because") {
-		t.Errorf("got %v and %s, want a failure that says why", err, out)
+		t.Errorf("got %v and %s, want a nonzero exit with an explanation", err, out)
 	}
 }
 
@@ -45,7 +45,7 @@ func TestTheLargestBatchNeedsFewConnections(t *testing.T) {
 		var open atomic.Int32
 		h.server.Inject(awstest.Fault{Before: func(context.Context, awstest.Call) {
 			if n := open.Add(1); n == 200 {
-				t.Error("got 200 calls at a time, want fewer")
+				t.Error("got 200 concurrent calls, want fewer")
 			}
 			<-time.After(20 * time.Millisecond)
 			open.Add(-1)
@@ -58,7 +58,7 @@ func TestTheLargestBatchNeedsFewConnections(t *testing.T) {
 			}
 		}
 		if paid := len(h.payments()); paid+len(left) != 10_000 || visible > 2*paid {
-			t.Errorf("got %d payments and %d messages, %d of them visible; want only the next portion visible",
+			t.Errorf("got %d payments and %d messages, %d of them visible; want only the next batch visible",
 				paid, len(left), visible)
 		}
 	})

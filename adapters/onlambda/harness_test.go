@@ -207,7 +207,7 @@ func (h *harness) wantPaid(deadLetters int, ids ...string) {
 func wantError(t *testing.T, err error, text string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), text) {
-		t.Errorf("got %v, want an error with %q", err, text)
+		t.Errorf("got %v, want an error containing %q", err, text)
 	}
 }
 

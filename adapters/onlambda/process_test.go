@@ -35,7 +35,7 @@ func TestAStepThatOutlivesItsHandlerEndsTheProcess(t *testing.T) {
 			h.send("a")
 			_ = h.invoke(h.process(), h.event(h.receive(1)))
 			if got := h.exits.Load(); got != exits {
-				t.Errorf("a step of %v: got %d exits, want %d", late, got, exits)
+				t.Errorf("step taking %v: got %d exits, want %d", late, got, exits)
 			}
 			<-time.After(2 * time.Hour)
 		})
@@ -115,7 +115,7 @@ func TestAnOverrunLetsTheOtherInvocationsOfItsProcessFinish(t *testing.T) {
 				wantError(t, <-exits, "a "+who+" of refund")
 				<-time.After(2 * time.Hour)
 				if got := h.state("overruns"); who == "handler" && got != store.StateCompleted {
-					t.Errorf("got %v in a process that has lived on, want the late success recorded", got)
+					t.Errorf("got %v when the process kept running, want the late success recorded", got)
 				}
 			})
 		})
@@ -136,7 +136,7 @@ func (h *harness) invokeInSilence(f function, event string) error {
 	before := goroutines()
 	err := h.invoke(f, event)
 	if left, exits := goroutines()-before, h.exits.Load(); left != 0 || exits != 0 {
-		h.t.Errorf("got %d more goroutines, %d exits and %v, want no goroutine and no exit", left, exits, err)
+		h.t.Errorf("got %d leaked goroutines, %d exits and error %v, want no leaks or exits", left, exits, err)
 	}
 	return err
 }
@@ -173,7 +173,7 @@ func TestASilentSQSIsNamedAndEndsNoProcess(t *testing.T) {
 					wantError(t, err, c.want)
 					wantError(t, err, "VPC")
 				} else if err != nil {
-					t.Errorf("got %v, want a success, after which Lambda deletes the message", err)
+					t.Errorf("got %v, want success so that Lambda deletes the message", err)
 				}
 			})
 		})
@@ -228,7 +228,7 @@ func TestASilentBlobStoreCostsALateHandlerOnlyItsResult(t *testing.T) {
 			t.Error(err)
 		}
 		if rec := h.record("a"); rec.Result == nil || rec.Result.Omitted == "" {
-			t.Errorf("got a record that is %v, want a completed one whose body is left out", rec.State)
+			t.Errorf("got state %v, want a completed record with its result omitted", rec.State)
 		}
 	})
 }

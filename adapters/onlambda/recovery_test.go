@@ -77,9 +77,9 @@ func TestAnHoursOutageMakesNoDeadLetter(t *testing.T) {
 		},
 		"the bank is down":         bank(fails(dedupe.Unavailable(errBank))),
 		"the bank does not commit": bank(fails(dedupe.NotCommitted(errBank))),
-		"the bank is unclear":      bank(fails(errBank)),
+		"the outcome is unknown":   bank(fails(errBank)),
 		"the bank hangs":           bank(takes(time.Hour)),
-		"a bank with keys hangs": func(h *harness, down func() bool) {
+		"the bank hangs under SameKey": func(h *harness, down func() bool) {
 			bank(takes(time.Hour))(h, down)
 			h.change = func(c *consumer.Config) { c.Recovery = dedupe.SameKey(24 * time.Hour) }
 		},
@@ -266,9 +266,9 @@ func TestAQueueWithManyReceivesRetriesSoonAfterAnOutage(t *testing.T) {
 		err                error
 		lasts, least, most time.Duration
 	}{
-		"one outage":             {down, time.Second, 0, 3 * time.Minute},
-		"the bank asks for time": {dedupe.RetryAfter(down, 30*time.Minute), time.Second, 30 * time.Minute, time.Hour},
-		"three hours":            {down, 3 * time.Hour, 3 * time.Hour, 3*time.Hour + 15*time.Minute},
+		"brief outage":      {down, time.Second, 0, 3 * time.Minute},
+		"with RetryAfter":   {dedupe.RetryAfter(down, 30*time.Minute), time.Second, 30 * time.Minute, time.Hour},
+		"three-hour outage": {down, 3 * time.Hour, 3 * time.Hour, 3*time.Hour + 15*time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -64,7 +64,7 @@ func TestARedeliveryCallsTheLookupOfItsOwnRoute(t *testing.T) {
 		h.poll(mapping{cold: true})
 		h.wantPaid(0, "order-17")
 		if mails.sent != 1 || h.lookups.Load() != 1 {
-			t.Errorf("got %d mails and %d lookups, want one of each", mails.sent, h.lookups.Load())
+			t.Errorf("got %d emails and %d lookups, want one of each", mails.sent, h.lookups.Load())
 		}
 	})
 }
@@ -97,14 +97,14 @@ func TestARouteKeepsItsLimitInsideABatch(t *testing.T) {
 		began := time.Now()
 		h.before = func(context.Context, string) error {
 			if waited := time.Since(began); waited >= time.Second {
-				t.Errorf("the refund waited %v behind the mails", waited)
+				t.Errorf("the refund waited %v behind the emails", waited)
 			}
 			return nil
 		}
 		invocations := h.poll(mapping{})
 		h.wantPaid(0, "order-17")
 		if mails.sent != 9 || mails.maxConcurrent != 2 || invocations != 1 {
-			t.Errorf("got %d mails, %d at once, in %d invocations, want 9, 2 and 1",
+			t.Errorf("got %d emails, %d concurrently, in %d invocations, want 9, 2 and 1",
 				mails.sent, mails.maxConcurrent, invocations)
 		}
 	})
@@ -120,7 +120,7 @@ func TestMessagesBeyondARoutesLimitComeBackAndAreNoDeadLetters(t *testing.T) {
 		h.poll(mapping{size: 40})
 		h.wantPaid(0)
 		if mails.sent != 40 || mails.maxConcurrent != 1 {
-			t.Errorf("got %d mails, %d at once, want 40 and 1", mails.sent, mails.maxConcurrent)
+			t.Errorf("got %d emails, %d concurrently, want 40 and 1", mails.sent, mails.maxConcurrent)
 		}
 	})
 }

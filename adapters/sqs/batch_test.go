@@ -77,15 +77,15 @@ func TestUnconfirmedDeleteIsSentAgain(t *testing.T) {
 				return silent
 			}
 			if err := s.Ack(t.Context(), m); err != nil || a.calls != 3 {
-				t.Errorf("response %v: got %v after %d calls, want it sent until it is confirmed", silent, err, a.calls)
+				t.Errorf("response %v: got %v after %d calls, want retries until confirmed", silent, err, a.calls)
 			}
 			s, m = h.responded(a)
 			a.respond = func([]map[string]any) any { return silent }
 			if err := s.Ack(t.Context(), m); err == nil {
-				t.Errorf("response %v counts as confirmed", silent)
+				t.Errorf("response %v was treated as a confirmation", silent)
 			}
 			if a.calls > 3+5 {
-				t.Errorf("response %v: %d calls, want an end", silent, a.calls-3)
+				t.Errorf("response %v: got %d calls, want at most 5", silent, a.calls-3)
 			}
 		})
 	}
@@ -105,7 +105,7 @@ func TestThrottledEntryIsSentAgain(t *testing.T) {
 			}
 		}
 		if err := s.Ack(t.Context(), m); err != nil || a.calls != 2 {
-			t.Errorf("got %v after %d calls, want success at the second", err, a.calls)
+			t.Errorf("got %v after %d calls, want success on the second call", err, a.calls)
 		}
 	})
 }
@@ -136,7 +136,7 @@ func TestErrorsDoNotShowTheHandle(t *testing.T) {
 				t.Fatalf("got %v, want the reason", err)
 			}
 			if strings.Contains(err.Error()+h.log.String(), handles[0]) {
-				t.Errorf("the handle is in %v", err)
+				t.Errorf("the error or log contains the receipt handle: %v", err)
 			}
 		})
 	}

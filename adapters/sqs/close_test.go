@@ -33,7 +33,7 @@ func TestCloseGivesBackWhatIsHeld(t *testing.T) {
 		h.server.ResetCalls()
 		closed(t, s)
 		if got := h.server.CallCount("ChangeMessageVisibilityBatch"); got != 3 {
-			t.Errorf("%d calls to give 21 messages back, want 3", got)
+			t.Errorf("got %d calls to requeue 21 messages, want 3", got)
 		}
 		for _, m := range h.left() {
 			if hidden := m.VisibleAt.After(time.Now()); hidden != (m.ID == msgs[1].ID) {
@@ -78,7 +78,7 @@ func TestCloseLeavesWhatWasLost(t *testing.T) {
 		h.server.ResetCalls()
 		closed(t, s)
 		if got := h.server.CallCount("ChangeMessageVisibilityBatch"); got != 0 {
-			t.Errorf("%d calls, want none for a delivery that is over", got)
+			t.Errorf("got %d calls, want none after the visibility timeout expired", got)
 		}
 		if m := h.left()[0]; !m.InFlight {
 			t.Error("the other worker's message was made visible")
@@ -180,7 +180,7 @@ func TestCloseIsBounded(t *testing.T) {
 		before := time.Now()
 		_ = s.Close(ctx) // Either a context error or a requeue error is acceptable.
 		if got := time.Since(before); got > 3*time.Second {
-			t.Errorf("close took %v, want no more than its context", got)
+			t.Errorf("close took %v, want it to return by the context's deadline", got)
 		}
 		elapse(time.Minute)
 	})
@@ -194,12 +194,12 @@ func TestFailureToGiveBackIsLogged(t *testing.T) {
 		h.server.Inject(awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusForbidden, "AccessDenied"))
 		closed(t, s)
 		if err := s.Ack(t.Context(), m); err == nil || !strings.Contains(err.Error(), "closed") {
-			t.Errorf("ack after close: got %v, want that the source is closed", err)
+			t.Errorf("ack after close: got %v, want an error saying that the source is closed", err)
 		}
 		log := h.log.String()
 		if !strings.Contains(log, "requeued") ||
 			!strings.Contains(log, "AccessDenied") || strings.Contains(log, "secret") {
-			t.Errorf("log %q, want the failure", log)
+			t.Errorf("got log %q, want the requeue failure without the message body", log)
 		}
 	})
 }
@@ -213,14 +213,14 @@ func TestCloseEndsAReceiveThatAsksForTheSettings(t *testing.T) {
 		wait := during(func() {
 			_, err := s.Receive(t.Context(), 10)
 			if err == nil || !strings.Contains(err.Error(), "closed") {
-				t.Errorf("got %v, want an error that says that the source is closed", err)
+				t.Errorf("got %v, want an error saying that the source is closed", err)
 			}
 		})
 		elapse(time.Second)
 		closed(t, s)
 		wait()
 		if d := time.Since(began); d > 2*time.Second {
-			t.Errorf("receive returned after %v, want at once with the close", d)
+			t.Errorf("receive returned after %v, want it to return as soon as the source is closed", d)
 		}
 	})
 }

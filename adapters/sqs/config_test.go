@@ -34,43 +34,43 @@ func TestBadSettingsAreRejectedWithWhatToDo(t *testing.T) {
 		cfg     adapter.Config
 		want    []string
 	}{
-		"name for a URL": {url: "work", want: []string{`"work" is not a valid queue URL`}},
+		"name instead of URL": {url: "work", want: []string{`"work" is not a valid queue URL`}},
 		"no URL": {url: "", want: []string{
 			"sqs: configuration", "not a valid queue URL", "should look like https://",
 		}},
 		"trailing slash": {url: "http://aws.invalid/000000000000/", want: []string{"not a valid queue URL"}},
-		"FIFO dead": {
+		"standard queue with FIFO dead-letter queue": {
 			cfg:  adapter.Config{DeadLetterURL: goodURL + "-dead.fifo"},
 			want: []string{"DeadLetterURL", "use a standard queue"},
 		},
-		"standard dead": {
+		"FIFO queue with standard dead-letter queue": {
 			url: goodURL + ".fifo", cfg: adapter.Config{DeadLetterURL: goodURL + "-dead"},
 			want: []string{"DeadLetterURL", "use a FIFO queue"},
 		},
-		"dead is itself": {
+		"queue is its own dead-letter queue": {
 			cfg: adapter.Config{DeadLetterURL: goodURL}, want: []string{"DeadLetterURL is the queue itself"},
 		},
-		"visibility short": {
+		"visibility timeout too short": {
 			cfg:  adapter.Config{VisibilityTimeout: 2 * time.Second},
 			want: []string{"VisibilityTimeout is 2s", "from 3s to 12h"},
 		},
-		"visibility long": {
+		"visibility timeout too long": {
 			cfg:  adapter.Config{VisibilityTimeout: 12*time.Hour + time.Second},
 			want: []string{"VisibilityTimeout is 12h0m1s"},
 		},
-		"visibility part": {
+		"fractional visibility timeout": {
 			cfg:  adapter.Config{VisibilityTimeout: 3500 * time.Millisecond},
 			want: []string{"VisibilityTimeout is 3.5s", "whole seconds"},
 		},
-		"wait long": {
+		"wait time too long": {
 			cfg: adapter.Config{WaitTime: 21 * time.Second}, want: []string{"WaitTime is 21s", "up to 20s"},
 		},
-		"wait part": {
+		"fractional wait time": {
 			cfg: adapter.Config{WaitTime: 1500 * time.Millisecond}, want: []string{"WaitTime is 1.5s", "whole seconds"},
 		},
-		"wait negative": {cfg: adapter.Config{WaitTime: -time.Second}, want: []string{"WaitTime is -1s"}},
-		"envelope":      {cfg: adapter.Config{Envelope: 4}, want: []string{"sqs.SNS"}},
-		"other region": {
+		"negative wait time": {cfg: adapter.Config{WaitTime: -time.Second}, want: []string{"WaitTime is -1s"}},
+		"envelope":           {cfg: adapter.Config{Envelope: 4}, want: []string{"sqs.SNS"}},
+		"region mismatch": {
 			options: sqs.Options{Region: "us-east-1"}, url: "https://sqs.eu-west-1.amazonaws.com/123456789012/refunds",
 			want: []string{"refunds", "in region eu-west-1", "us-east-1", "AWS_REGION"},
 		},
@@ -78,7 +78,7 @@ func TestBadSettingsAreRejectedWithWhatToDo(t *testing.T) {
 			options: sqs.Options{Region: " "}, url: "https://sqs.cn-north-1.amazonaws.com.cn/123456789012/refunds",
 			want: []string{"refunds", "cn-north-1", "AWS_REGION"},
 		},
-		"other region of China": {
+		"queue in a China region": {
 			options: sqs.Options{Region: "us-east-1"},
 			url:     "https://sqs.cn-north-1.amazonaws.com.cn/123456789012/refunds",
 			want:    []string{"in region cn-north-1"},
@@ -96,7 +96,7 @@ func TestBadSettingsAreRejectedWithWhatToDo(t *testing.T) {
 			},
 			want: []string{"after 5s", "waits 20s"},
 		},
-		"several": {
+		"multiple problems": {
 			url: goodURL + ".fifo",
 			cfg: adapter.Config{
 				DeadLetterURL: goodURL, VisibilityTimeout: -1, WaitTime: time.Hour,
@@ -230,7 +230,7 @@ func TestNewChangesNothingOfTheUsersClient(t *testing.T) {
 	after := client.Options()
 	if after.HTTPClient != doer || after.RetryMaxAttempts != 7 ||
 		after.Retryer != before.Retryer || len(after.APIOptions) != len(before.APIOptions) {
-		t.Errorf("got %+v, want the options as they were: %+v", after, before)
+		t.Errorf("got %+v, want the options unchanged: %+v", after, before)
 	}
 	if doer.n != 0 {
 		t.Errorf("New made %d calls, want none", doer.n)

@@ -97,7 +97,7 @@ func TestDeadLetterOfTenAttributes(t *testing.T) {
 				dead := h.fetch(h.dead)
 				_, there := dead.MessageAttributes["X"]
 				if there || len(dead.MessageAttributes) != 10 || *dead.Body != "body" {
-					t.Errorf("got %q with\n%s\nwant the body, and ten attributes without the least needed one",
+					t.Errorf("got %q with\n%s\nwant the original body and ten attributes, with X packed",
 						*dead.Body, told(dead.MessageAttributes))
 				}
 				var packed map[string]any
@@ -121,7 +121,7 @@ func TestDeadLetterOfTenAttributes(t *testing.T) {
 				want := string(least.BinaryValue) + aws.ToString(least.StringValue)
 				if i < 0 || string(m.Attributes[i].Value) != want ||
 					m.Attributes[i].Binary != (name == "binary") || m.DecodeErr != nil {
-					t.Errorf("got %+v, want the attribute X back with %q", m, want)
+					t.Errorf("got %+v, want attribute X restored with value %q", m, want)
 				}
 				if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
 					t.Fatal(err)
@@ -149,7 +149,7 @@ func TestTheKeyIsTakenInLast(t *testing.T) {
 		}
 		got := h.fetch(h.dead).MessageAttributes
 		if _, there := got["Idempotency-Key"]; !there || len(got) != 10 {
-			t.Errorf("got\n%s\nwant another attribute taken in", told(got))
+			t.Errorf("got\n%s\nwant an attribute other than the key to be packed", told(got))
 		}
 	})
 }
@@ -205,7 +205,7 @@ func TestDeadLetterThatCannotBeRead(t *testing.T) {
 		})
 		m := h.take(s, 1)[0]
 		if m.DecodeErr == nil || !strings.Contains(m.DecodeErr.Error(), deadletter.AttributePacked) {
-			t.Errorf("got decode error %v, want what cannot be read", m.DecodeErr)
+			t.Errorf("got decode error %v, want it to name the malformed attribute", m.DecodeErr)
 		}
 		if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
 			t.Fatal(err)
@@ -219,7 +219,7 @@ func TestDeadLetterThatCannotBeRead(t *testing.T) {
 
 // A redriven message keeps its original age, even though SQS gives it a new timestamp.
 func TestSentTimeSurvivesADeadLetter(t *testing.T) {
-	for name, attributes := range map[string]int{"in an attribute": 0, "packed": 9, "packed with another": 10} {
+	for name, attributes := range map[string]int{"in an attribute": 0, "packed": 9, "packed with extra": 10} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
 				s := h.open(adapter.Config{})
@@ -233,7 +233,7 @@ func TestSentTimeSurvivesADeadLetter(t *testing.T) {
 					elapse(24 * time.Hour)
 					h.put(h.queue, *dead.Body, dead.MessageAttributes)
 					if m = h.take(s, 1)[0]; !m.SentAt.Equal(first) {
-						t.Errorf("got sent at %v, want %v", m.SentAt, first)
+						t.Errorf("got SentAt %v, want %v", m.SentAt, first)
 					}
 				}
 			})
@@ -253,12 +253,12 @@ func TestForgedSentTimeDoesNotHelp(t *testing.T) {
 		} {
 			h.put(h.queue, "body", values{deadletter.AttributeSentAt: value("String", stamp)})
 			if m := h.take(s, 1)[0]; !m.SentAt.Equal(want) || m.DecodeErr != nil {
-				t.Errorf("%s: got %v, fault %v, want %v", stamp, m.SentAt, m.DecodeErr, want)
+				t.Errorf("%s: got %v, decode error %v, want %v", stamp, m.SentAt, m.DecodeErr, want)
 			}
 		}
 		h.put(h.queue, "body", values{deadletter.AttributeSentAt: value("String", "soon")})
 		if m := h.take(s, 1)[0]; m.DecodeErr == nil {
-			t.Errorf("got sent at %v, want a fault: the time cannot be read", m.SentAt)
+			t.Errorf("got SentAt %v, want a decode error for the malformed time", m.SentAt)
 		}
 	})
 }
@@ -288,7 +288,7 @@ func TestRedriveBringsTenAttributesBack(t *testing.T) {
 			}
 		}
 		if told(got) != told(sent) || !m.SentAt.Equal(first) || m.DecodeErr != nil {
-			t.Errorf("got sent at %v, fault %v,\n%s\nwant %v and\n%s",
+			t.Errorf("got SentAt %v, decode error %v,\n%s\nwant %v and\n%s",
 				m.SentAt, m.DecodeErr, told(got), first, told(sent))
 		}
 	})
@@ -314,7 +314,7 @@ func TestUnreadableTimeIsNotReplaced(t *testing.T) {
 		"binary":     value("Binary", "2020-01-31T12:00:00Z"),
 	} {
 		for _, attributes := range []int{1, 9} { // with and without room for separate claimonce attributes
-			t.Run(fmt.Sprint(name, " beside ", attributes), func(t *testing.T) {
+			t.Run(fmt.Sprint(name, ", other attributes: ", attributes), func(t *testing.T) {
 				inBubble(t, func(t *testing.T, h *harness) {
 					s := h.open(adapter.Config{})
 					attrs := values{
@@ -341,10 +341,10 @@ func TestUnreadableTimeIsNotReplaced(t *testing.T) {
 						attrs = h.fetch(h.dead).MessageAttributes
 						got := told(values{deadletter.AttributeSentAt: attrs[deadletter.AttributeSentAt]})
 						if got != told(values{deadletter.AttributeSentAt: stamp}) {
-							t.Errorf("got %s, want it as it came", got)
+							t.Errorf("got %s, want it unchanged", got)
 						}
 						if _, stale := attrs[deadletter.AttributeDetail]; stale {
-							t.Errorf("got\n%s\nwant no detail of the reason before", told(attrs))
+							t.Errorf("got\n%s\nwant the previous detail removed", told(attrs))
 						}
 					}
 				})
@@ -357,7 +357,7 @@ func TestUnreadableTimeIsNotReplaced(t *testing.T) {
 // attribute.
 func TestUnreadableFoldIsNotOverwritten(t *testing.T) {
 	for _, removed := range []int{1, 4} {
-		t.Run(fmt.Sprint(10-removed, " beside"), func(t *testing.T) {
+		t.Run(fmt.Sprint(10-removed, " attributes kept"), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
 				s := h.open(adapter.Config{})
 				h.put(h.queue, "body", ten("X", value("String", "1")))
@@ -394,7 +394,7 @@ func TestUnreadableFoldIsNotOverwritten(t *testing.T) {
 				}
 				h.put(h.queue, *dead.Body, dead.MessageAttributes)
 				if m = h.take(s, 1)[0]; m.DecodeErr == nil {
-					t.Errorf("moved back it would run, as if sent at %v", m.SentAt)
+					t.Errorf("the redriven message would run as if sent at %v", m.SentAt)
 				}
 			})
 		})
@@ -405,13 +405,13 @@ func TestUnreadableFoldIsNotOverwritten(t *testing.T) {
 func TestAnUnreadableTimeKeepsTheFold(t *testing.T) {
 	const readable = `"Attributes":{"X":{"Type":"String","Value":"v"}}`
 	for name, attrs := range map[string]values{
-		"beside": {
+		"malformed separate time": {
 			deadletter.AttributePacked: value("String", `{`+readable+`}`),
 			deadletter.AttributeSentAt: value("String", "soon"),
 		},
-		"in it":   {deadletter.AttributePacked: value("String", `{"Claimonce-Sent":"soon",`+readable+`}`)},
-		"nothing": {deadletter.AttributePacked: value("String", `{"Claimonce-Sent":"",`+readable+`}`)},
-		"own": {
+		"bad packed time":   {deadletter.AttributePacked: value("String", `{"Claimonce-Sent":"soon",`+readable+`}`)},
+		"empty packed time": {deadletter.AttributePacked: value("String", `{"Claimonce-Sent":"",`+readable+`}`)},
+		"time packed as a producer attribute": {
 			deadletter.AttributePacked: value("String",
 				`{"Attributes":{"Claimonce-Sent":{"Type":"String","Value":"2030-01-01T00:00:00Z"}}}`),
 		},
@@ -422,7 +422,7 @@ func TestAnUnreadableTimeKeepsTheFold(t *testing.T) {
 				h.put(h.queue, "body", attrs)
 				m := h.take(s, 1)[0]
 				if m.DecodeErr == nil {
-					t.Fatalf("got sent at %v, want it rejected", m.SentAt)
+					t.Fatalf("got SentAt %v, want it rejected", m.SentAt)
 				}
 				if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
 					t.Fatal(err)
@@ -432,16 +432,16 @@ func TestAnUnreadableTimeKeepsTheFold(t *testing.T) {
 					// In this case the packed attribute is valid, so X is unpacked from it.
 					if name == deadletter.AttributePacked && len(attrs) > 1 {
 						if x := got["X"]; aws.ToString(x.StringValue) != "v" {
-							t.Errorf("got\n%s\nwant X back", told(got))
+							t.Errorf("got\n%s\nwant X restored", told(got))
 						}
 						continue
 					}
 					if told(values{name: got[name]}) != told(values{name: want}) {
-						t.Errorf("got\n%s\nwant %s as it came", told(got), name)
+						t.Errorf("got\n%s\nwant %s unchanged", told(got), name)
 					}
 				}
 				if _, err := adapter.Restore(got); err == nil {
-					t.Error("the dead letter of it can be read, although it could not")
+					t.Error("the dead letter parses successfully, although the original did not")
 				}
 			})
 		})
@@ -464,7 +464,7 @@ func TestTheFoldHidesNoTime(t *testing.T) {
 			})
 			m := h.take(s, 1)[0]
 			if want := time.Date(1999, 12, 1, 0, 0, 0, 0, time.UTC); !m.SentAt.Equal(want) || m.DecodeErr != nil {
-				t.Errorf("%s beside %s: got sent at %v, fault %v, want %v", packed, beside, m.SentAt, m.DecodeErr, want)
+				t.Errorf("%s and %s: got SentAt %v, error %v, want %v", packed, beside, m.SentAt, m.DecodeErr, want)
 			}
 		})
 	}

@@ -58,13 +58,13 @@ func TestNoMessageHoldsItsGroup(t *testing.T) {
 		body  string
 		attrs values
 	}{
-		"1 MiB":            {strings.Repeat("鍵", 1<<20/3), nil},
-		"no place":         {"body", ten(deadletter.AttributePacked, value("String", "{"))},
-		"forged name":      {"body", forged("AWS.x", "String", "v")},
-		"forged type":      {"body", forged("X", "Other", "v")},
-		"forged number":    {"body", forged("X", "Number", "v")},
-		"forged empty":     {"body", forged("X", "String", "")},
-		"forged character": {"body", forged("X", "String", `\u0000`)},
+		"1 MiB":             {strings.Repeat("鍵", 1<<20/3), nil},
+		"no free attribute": {"body", ten(deadletter.AttributePacked, value("String", "{"))},
+		"forged name":       {"body", forged("AWS.x", "String", "v")},
+		"forged type":       {"body", forged("X", "Other", "v")},
+		"forged number":     {"body", forged("X", "Number", "v")},
+		"forged empty":      {"body", forged("X", "String", "")},
+		"forged character":  {"body", forged("X", "String", `\u0000`)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inFIFO(t, func(t *testing.T, h *harness) {
@@ -84,7 +84,7 @@ func TestNoMessageHoldsItsGroup(t *testing.T) {
 				}
 				got := h.joinStubs("work-dead.fifo")
 				if *got.MessageBody != c.body || told(got.MessageAttributes) != told(c.attrs) {
-					t.Errorf("got %d bytes with %s, want all that was sent",
+					t.Errorf("got %d bytes with %s, want the original body and attributes",
 						len(*got.MessageBody), told(got.MessageAttributes))
 				}
 			})
@@ -100,7 +100,7 @@ func TestStubNeverRuns(t *testing.T) {
 			h.put(h.queue, "{}", attrs)
 			m := h.take(s, 1)[0]
 			if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil || m.DecodeErr == nil {
-				t.Fatalf("pass %d: got %v and fault %v, want it rejected and dead-lettered", pass, err, m.DecodeErr)
+				t.Fatalf("pass %d: got %v and decode error %v, want only a decode error", pass, err, m.DecodeErr)
 			}
 			attrs = h.fetch(h.dead).MessageAttributes
 		}
@@ -136,7 +136,7 @@ func TestTinyDeadLetterQueueIsNotFlooded(t *testing.T) {
 		s := h.open(adapter.Config{DeadLetterURL: h.makeQueue("tiny", map[string]string{"MaximumMessageSize": "1024"})})
 		err := s.DeadLetter(t.Context(), h.sendWith(s, 0, strings.Repeat("x", 10_000)), exhausted())
 		if !errors.Is(err, queue.ErrNoDeadLetterQueue) || !strings.Contains(err.Error(), "MaximumMessageSize") {
-			t.Errorf("got %v, want what to do", err)
+			t.Errorf("got %v, want advice to raise MaximumMessageSize", err)
 		}
 		if n := len(h.server.Messages("tiny")); n != 0 {
 			t.Errorf("got %d stubs, want none", n)
@@ -151,12 +151,12 @@ func TestLargestMessageOfTheTerraformQueueIsCopiedWhole(t *testing.T) {
 		body := strings.Repeat("x", 1<<20-8<<10+1)
 		in := &sqs.SendMessageInput{QueueUrl: &h.queue, MessageBody: &body}
 		if _, err := h.client.SendMessage(t.Context(), in); err == nil {
-			t.Fatalf("the queue accepts %d bytes, want one less at most", len(body))
+			t.Fatalf("the queue accepts %d bytes, want a lower limit", len(body))
 		}
 		s := h.open(adapter.Config{})
 		err := s.DeadLetter(t.Context(), h.sendWith(s, 0, body[1:]), exhausted())
 		if dead := h.server.Messages("pay-dlq"); err != nil || len(dead) != 1 || dead[0].Body != body[1:] {
-			t.Errorf("got %d dead letters and %v, want one whole copy", len(dead), err)
+			t.Errorf("got %d dead letters and %v, want one complete copy", len(dead), err)
 		}
 	})
 }

@@ -52,7 +52,7 @@ func TestNotificationIsOpened(t *testing.T) {
 			"Logo":{"Type":"Binary.png","Value":"AP8="},
 			"Tags":{"Type":"String.Array","Value":"[\"a\",\"b\"]"},"Count":{"Type":"Number","Value":"4200"}}`)+"\n")
 		if string(m.Body) != body || !m.SentAt.Equal(sent) || m.DecodeErr != nil || m.Hint != "" {
-			t.Errorf("got body %q, sent at %v, fault %v, hint %q; want %q of %v",
+			t.Errorf("got body %q, sent at %v, error %v, hint %q; want %q sent at %v",
 				m.Body, m.SentAt, m.DecodeErr, m.Hint, body, sent)
 		}
 		got := map[string]string{}
@@ -78,7 +78,7 @@ func TestTheEarlierTimeOfANotificationCounts(t *testing.T) {
 			`"Message":"{}","Timestamp":"` + now.Add(time.Hour).Format(time.RFC3339) + `"`,
 		} {
 			if m := h.takeOf(s, snsNotification(members)); !m.SentAt.Equal(now) || m.DecodeErr != nil {
-				t.Errorf("%s: got %v, fault %v, want the queue's own time %v", members, m.SentAt, m.DecodeErr, now)
+				t.Errorf("%s: got %v, error %v, want the SQS timestamp %v", members, m.SentAt, m.DecodeErr, now)
 			}
 		}
 	})
@@ -105,7 +105,7 @@ func TestWhatIsNoNotificationIsTakenAsItIs(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
 				m := h.takeOf(h.open(adapter.Config{Envelope: envelope}), body, text("Idempotency-Key", "k"))
 				if string(m.Body) != body || len(m.Attributes) != 1 || m.DecodeErr != nil || m.Hint != "" {
-					t.Errorf("%s: got %+v, want it as it is", body, m)
+					t.Errorf("%s: got %+v, want the message unchanged", body, m)
 				}
 			})
 		}
@@ -155,7 +155,7 @@ func TestNotificationThatCannotBeOpened(t *testing.T) {
 				t.Errorf("%s: got decode error %v, want %q", body, m.DecodeErr, want)
 			}
 			if string(m.Body) != body {
-				t.Errorf("got body %q, want it as it came", m.Body)
+				t.Errorf("got body %q, want it unchanged", m.Body)
 			}
 		})
 	}
@@ -182,7 +182,7 @@ func TestNotificationInANotification(t *testing.T) {
 	}
 	for body, want := range map[string]string{inner: "{}", snsNotification(`"Message":` + string(quoted)): inner} {
 		if m := adapter.Unwrap(adapter.SNS, body); string(m.Body) != want || m.DecodeErr != nil || m.Hint != "" {
-			t.Errorf("%s: got body %q, fault %v, hint %q, want %q", body, m.Body, m.DecodeErr, m.Hint, want)
+			t.Errorf("%s: got body %q, error %v, hint %q, want %q", body, m.Body, m.DecodeErr, m.Hint, want)
 		}
 	}
 }
@@ -215,7 +215,7 @@ func TestHintOfAnUnopenedNotification(t *testing.T) {
 		inBubble(t, func(t *testing.T, h *harness) {
 			m := h.takeOf(h.open(adapter.Config{Envelope: c.envelope}), c.body)
 			if !strings.Contains(m.Hint, c.want) || m.DecodeErr != nil || string(m.Body) != c.body {
-				t.Errorf("%s: got hint %q, fault %v, body %q, want %q", c.body, m.Hint, m.DecodeErr, m.Body, c.want)
+				t.Errorf("%s: got hint %q, error %v, body %q, want %q", c.body, m.Hint, m.DecodeErr, m.Body, c.want)
 			}
 		})
 	}
@@ -258,7 +258,7 @@ func TestDeadLetterOfANotificationIsTheNotification(t *testing.T) {
 		}
 		m := h.take(s, 1)[0]
 		if id, ok, err := m.Attribute("Idempotency-Key"); id != "k" || !ok || err != nil || string(m.Body) != "{}" {
-			t.Errorf("got key %q, %v, %v and body %q of the message that came back", id, ok, err, m.Body)
+			t.Errorf("got key %q, %v, %v and body %q after the redrive", id, ok, err, m.Body)
 		}
 	})
 }
@@ -275,7 +275,7 @@ func TestDetailThatIsAnObjectInAStringIsOpened(t *testing.T) {
 			event := `{"id":"77aa-01","source":"aws.scheduler","detail-type":"Scheduled Event","detail":` + detail + `}`
 			m := h.takeOf(h.open(adapter.Config{Envelope: adapter.EventBridge}), event)
 			if string(m.Body) != want || m.DecodeErr != nil {
-				t.Errorf("%s: got the body %s and the fault %v, want %s", detail, m.Body, m.DecodeErr, want)
+				t.Errorf("%s: got body %s and decode error %v, want %s", detail, m.Body, m.DecodeErr, want)
 			}
 		})
 	}
@@ -299,7 +299,7 @@ func TestMessageNamesTheClockOfItsEnvelope(t *testing.T) {
 		inBubble(t, func(t *testing.T, h *harness) {
 			m := h.takeOf(h.open(adapter.Config{Envelope: c.envelope}), c.body)
 			if !strings.Contains(m.SentAtSource, c.clock) || (m.SentAtSource == "") != (c.clock == "") {
-				t.Errorf("%s: got the clock %q, want %q in it", c.body, m.SentAtSource, c.clock)
+				t.Errorf("%s: got SentAtSource %q, want it to contain %q", c.body, m.SentAtSource, c.clock)
 			}
 		})
 	}
@@ -320,7 +320,7 @@ func TestDifferentS3EventsHaveDifferentKeys(t *testing.T) {
 		changed := strings.Replace(one, change[0], change[1], 1)
 		b, _, errB := adapter.S3Key(t.Context(), &queue.Message{Body: []byte(changed)})
 		if a == b || errA != nil || errB != nil {
-			t.Errorf("%s and %s: got the keys %s (%v) and %s (%v)", change[0], change[1], a, errA, b, errB)
+			t.Errorf("%s and %s: got keys %s (%v) and %s (%v)", change[0], change[1], a, errA, b, errB)
 		}
 	}
 }
@@ -342,7 +342,7 @@ func TestManyAttributesInANotification(t *testing.T) {
 	const n = 16_000
 	body := crowded(n)
 	if m := adapter.Unwrap(adapter.SNS, body); m.DecodeErr != nil || len(m.Attributes) != n {
-		t.Errorf("got %d attributes, fault %v, want %d", len(m.Attributes), m.DecodeErr, n)
+		t.Errorf("got %d attributes, error %v, want %d", len(m.Attributes), m.DecodeErr, n)
 	}
 }
 

@@ -48,7 +48,7 @@ func TestFailedReceive(t *testing.T) {
 				_, err := s.Receive(t.Context(), 1)
 				wantError(t, err, setup, "sqs: receive from work in region eu-west-1")
 				if got := h.server.CallCount("ReceiveMessage"); got != 1 || time.Since(before) > 0 {
-					t.Errorf("got %d calls in %v, want one that is not waited after", got, time.Since(before))
+					t.Errorf("got %d calls in %v, want one call and no delay", got, time.Since(before))
 				}
 				h.take(s, 1)
 			})
@@ -132,7 +132,7 @@ func TestErrorsTellNoSecrets(t *testing.T) {
 				h.server.Inject(c.fault)
 				err := c.fail(t, h, s, m)
 				if err == nil {
-					t.Fatal("nothing failed")
+					t.Fatal("got no error")
 				}
 				if *handle == "" {
 					t.Fatal("the receipt handle was not seen")
@@ -140,7 +140,7 @@ func TestErrorsTellNoSecrets(t *testing.T) {
 				for _, text := range []string{err.Error(), h.log.String()} {
 					for _, secret := range []string{secretKey, "Jane Roe", *handle} {
 						if strings.Contains(text, secret) {
-							t.Errorf("%q tells %q", text, secret)
+							t.Errorf("%q leaks %q", text, secret)
 						}
 					}
 				}
@@ -197,7 +197,7 @@ func TestOverLimitIsExplainedAndPasses(t *testing.T) {
 			_, err := s.Receive(t.Context(), 10)
 			if err == nil || errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), "in flight") ||
 				!strings.Contains(err.Error(), "higher quota") {
-				t.Errorf("%s: got %v, want what it means, and that it needs nobody", code, err)
+				t.Errorf("%s: got %v, want a transient error that explains the in-flight quota", code, err)
 			}
 		}
 		if m := h.take(s, 1)[0]; m.ReceiveCount != 1 {

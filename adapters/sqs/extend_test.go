@@ -43,17 +43,17 @@ func TestExtensionsEndWithTwelveHours(t *testing.T) {
 		for range 3 {
 			err := s.Extend(t.Context(), m)
 			if !errors.Is(err, queue.ErrCannotExtend) || errors.Is(err, queue.ErrNotHeld) {
-				t.Errorf("got %v at the end, want ErrHoldOver: the handler goes on", err)
+				t.Errorf("got %v at the 12-hour limit, want ErrCannotExtend so that the handler keeps running", err)
 			}
 			elapse(time.Hour)
 		}
 		if got := h.server.CallCount("ChangeMessageVisibilityBatch"); got != 0 {
-			t.Errorf("%d calls, want none: a visibility of nothing would requeue the message", got)
+			t.Errorf("got %d calls, want none because a zero visibility timeout would requeue the message", got)
 		}
 		log := h.log.String()
 		n := strings.Count(log, "reached the visibility limit")
 		if n != 1 || !strings.Contains(log, m.ID) || !strings.Contains(log, "WARN") {
-			t.Errorf("got log %q, want one warning of the message", log)
+			t.Errorf("got log %q, want one warning about the message", log)
 		}
 		// A delete would still work, because no other worker has received the message. Any other settlement must fail,
 		// so that it cannot interfere with the next receiver.
@@ -158,7 +158,7 @@ func TestHandlesThatNoLongerCount(t *testing.T) {
 						}
 						err = s.Extend(t.Context(), m)
 						if !errors.Is(err, queue.ErrNotHeld) || !strings.Contains(err.Error(), "earlier call") {
-							t.Errorf("after that: got %v, want ErrNotHeld again, and why", err)
+							t.Errorf("next extension: got %v, want ErrNotHeld that mentions the earlier call", err)
 						}
 					})
 				})
@@ -213,7 +213,7 @@ func (h *harness) failToExtendFor(s *adapter.Source, m *queue.Message, d time.Du
 	for end := time.Now().Add(d); time.Now().Before(end); {
 		elapse(s.Describe().VisibilityTimeout / 3)
 		if err := s.Extend(h.t.Context(), m); err == nil || errors.Is(err, queue.ErrNotHeld) {
-			h.t.Fatalf("got %v, want an error that leaves open whose it is", err)
+			h.t.Fatalf("got %v, want an error other than ErrNotHeld", err)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func TestFIFOLostReceiveIsRepeated(t *testing.T) {
 			t.Errorf("got %v, want both", got)
 		}
 		if took := time.Since(start); took > 25*time.Second {
-			t.Errorf("took %v, want it within the SDK's back-off, not the visibility of an hour", took)
+			t.Errorf("took %v, want only the SDK's backoff, not the one-hour visibility timeout", took)
 		}
 		for _, m := range h.inFIFO() {
 			if m.ReceiveCount != 1 {
@@ -118,11 +118,11 @@ func TestStandardReceiveIsNotRepeated(t *testing.T) {
 		}
 		for _, c := range h.calls("ReceiveMessage") {
 			if id, ok := c["ReceiveRequestAttemptId"]; ok {
-				t.Errorf("a standard queue is asked with the attempt %v", id)
+				t.Errorf("got attempt id %v, want none on a standard queue", id)
 			}
 		}
 		if n := h.server.CallCount("ReceiveMessage"); n != 1 {
-			t.Errorf("%d receives, want no repeat", n)
+			t.Errorf("got %d receives, want no retry", n)
 		}
 	})
 }
@@ -141,7 +141,7 @@ func TestFIFODeleteByAnExpiredHandle(t *testing.T) {
 			}
 			for _, c := range r.calls("DeleteMessageBatch") {
 				if h := fmt.Sprint(entries(c)[0]["ReceiptHandle"]); strings.Contains(fmt.Sprint(err), h) {
-					t.Error("the error shows the handle")
+					t.Error("the error contains the receipt handle")
 				}
 			}
 		}
@@ -155,7 +155,7 @@ func TestFIFODeleteByAnExpiredHandle(t *testing.T) {
 			}
 		}
 		if left := r.inFIFO(); len(left) != 0 {
-			t.Errorf("left %+v", left)
+			t.Errorf("messages left in the queue: %+v", left)
 		}
 	})
 }
@@ -204,10 +204,10 @@ func TestFIFOSurplusOfAPollComesAfterwards(t *testing.T) {
 		ctx, cancel = context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if msgs, err := other.Receive(ctx, 10); err == nil {
-			t.Errorf("got %v while what is ahead of it is held", bodiesOf(msgs))
+			t.Errorf("got %v while earlier messages in the group are in flight", bodiesOf(msgs))
 		}
 		if calls := h.calls("ChangeMessageVisibilityBatch"); len(calls) != 1 || len(entries(calls[0])) != 3 {
-			t.Errorf("given back by %v, want one call for three", calls)
+			t.Errorf("got requeue calls %v, want one call with three entries", calls)
 		}
 		for _, m := range first {
 			if err := s.Ack(t.Context(), m); err != nil {
@@ -313,7 +313,7 @@ func (a *asked) delete(msgs []types.Message) {
 
 func (a *asked) want(msgs []types.Message, n int) error {
 	if a.err == nil && len(msgs) != n {
-		a.err = fmt.Errorf("%d messages come, want %d", len(msgs), n)
+		a.err = fmt.Errorf("got %d messages, want %d", len(msgs), n)
 	}
 	return a.err
 }
@@ -358,7 +358,7 @@ func repeatedReceive(ctx context.Context, client *sqs.Client) error {
 		return err
 	}
 	if aws.ToString(first[0].ReceiptHandle) != aws.ToString(again[0].ReceiptHandle) {
-		return errors.New("the repeat has another handle")
+		return errors.New("the retried receive returned a different receipt handle")
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func FuzzEnvelope(f *testing.F) {
 	f.Add(snsNotification(`"Message":"{}","Message":"[]"`))
 	f.Fuzz(func(t *testing.T, body string) {
 		if m := adapter.Unwrap(0, body); string(m.Body) != body || m.DecodeErr != nil || len(m.Attributes) > 0 {
-			t.Errorf("envelopes off: got %+v of %q", m, body)
+			t.Errorf("envelopes disabled: got %+v for %q", m, body)
 		}
 		m := adapter.Unwrap(adapter.SNS, body)
 		if m.DecodeErr != nil || string(m.Body) == body {
@@ -33,12 +33,12 @@ func FuzzEnvelope(f *testing.F) {
 		}
 		var read map[string]any
 		if err := json.Unmarshal([]byte(body), &read); err != nil {
-			t.Fatalf("%q was opened, although it is no JSON: %v", body, err)
+			t.Fatalf("%q was unwrapped although it is not valid JSON: %v", body, err)
 		}
 		attributes, _ := read["MessageAttributes"].(map[string]any)
 		if read["Type"] != "Notification" || read["Message"] != string(m.Body) ||
 			read["TopicArn"] == "" || len(attributes) != len(m.Attributes) {
-			t.Errorf("%q was opened as %q with %+v, want %+v", body, m.Body, m.Attributes, read)
+			t.Errorf("%q was unwrapped as %q with %+v, want %+v", body, m.Body, m.Attributes, read)
 		}
 	})
 }
@@ -66,7 +66,7 @@ func FuzzDeadLetter(f *testing.F) {
 			return
 		}
 		if size := bytesIn(got); len(got) > 10 || size > room {
-			t.Errorf("got %d attributes of %d bytes, want ten of %d", len(got), size, room)
+			t.Errorf("got %d attributes in %d bytes, want at most ten in %d bytes", len(got), size, room)
 		}
 		if _, ok := original[deadletter.AttributePacked]; ok {
 			return
@@ -126,13 +126,13 @@ func FuzzNextDeadLetter(f *testing.F) {
 		}
 		is, still := adapter.FirstSent(next)
 		if (unreadable == nil) != (still == nil) {
-			t.Errorf("got %v of\n%s\nafter %v of\n%s", still, told(next), unreadable, told(received))
+			t.Errorf("got error %v for\n%s\nbut previously %v for\n%s", still, told(next), unreadable, told(received))
 		}
 		if was.IsZero() || was.After(now) {
 			was = now
 		}
 		if is.IsZero() && unreadable == nil || is.After(was) {
-			t.Errorf("got sent at %v, want %v:\n%s\nafter\n%s", is, was, told(next), told(received))
+			t.Errorf("got SentAt %v, want %v:\n%s\nafter\n%s", is, was, told(next), told(received))
 		}
 	})
 }
