@@ -69,8 +69,8 @@ func (s *Store) warnIfNoSweeper(ctx context.Context) {
 	}
 	if oldest != "" && oldest == w.oldest {
 		w.nextCheck = now.Add(sweepWarnInterval)
-		s.log.WarnContext(ctx, "nothing has deleted expired records for over a week, so the table keeps growing; "+
-			"call RunSweeper of the PostgreSQL store in one process, or schedule claimonce purge --yes --postgres URL",
+		s.log.WarnContext(ctx, "expired records have not been deleted for over a week, so the table keeps growing; "+
+			"call RunSweeper on the PostgreSQL store in one process, or schedule claimonce purge --yes --postgres URL",
 			"table", tableName)
 	}
 	w.oldest = oldest

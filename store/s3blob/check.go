@@ -66,11 +66,11 @@ func (s *Store) checkLifecycleRules(rules []types.LifecycleRule) error {
 	}
 	switch {
 	case len(problems) > 0:
-		return fmt.Errorf("%w: it cannot be used as it is:\n\t%s",
+		return fmt.Errorf("%w: the bucket's lifecycle rules are unsafe:\n\t%s",
 			store.ErrMisconfigured, strings.Join(problems, "\n\t"))
 	case !deletes:
-		return fmt.Errorf("%w: set one with the prefix %s and Expiration of %d days, "+
-			"as the documentation of s3blob shows", ErrNeverDeleted, s.expiringPrefix(), s.daysToKeep())
+		return fmt.Errorf("%w: add one with the prefix %s and an Expiration of %d days, "+
+			"as shown in the s3blob documentation", ErrNeverDeleted, s.expiringPrefix(), s.daysToKeep())
 	}
 	return nil
 }
@@ -94,7 +94,7 @@ func (s *Store) checkExpiration(r types.LifecycleRule) (problems []string, clean
 	}
 	if int(days) < s.daysToKeep() { // days is 0 if the rule specifies a date instead
 		problems = append(problems, fmt.Sprintf(
-			"the rule %q deletes objects under %s after %d days, which is too early: %d are needed for a window of %v",
+			"the rule %q deletes objects under %s after %d days, but they must be kept %d days for a window of %v",
 			name, s.expiringPrefix(), days, s.daysToKeep(), s.cfg.Window))
 	}
 	return problems, filtersByPrefixOnly(r) && strings.HasPrefix(s.expiringPrefix(), prefix)
@@ -120,7 +120,7 @@ func (s *Store) checkTransitions(r types.LifecycleRule) (problems []string) {
 			continue
 		}
 		problems = append(problems, fmt.Sprintf(
-			"the rule %q moves objects under %s to %s, where no result can be read: narrow its prefix, or move them "+
+			"the rule %q moves objects under %s to %s, where results cannot be read: narrow its prefix, or move them "+
 				"to GLACIER_IR or STANDARD_IA", aws.ToString(r.ID), under, t.StorageClass))
 	}
 	return problems

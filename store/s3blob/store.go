@@ -60,11 +60,11 @@ func (c Config) withDefaults() Config {
 func (c Config) validate() error {
 	var p configcheck.Problems
 	p.AddIf(c.Owner != "" && (len(c.Owner) != accountDigits || strings.Trim(c.Owner, "0123456789") != ""),
-		"Owner is %q; it must be the 12 digits of an AWS account", c.Owner)
+		"Owner is %q; it must be a 12-digit AWS account ID", c.Owner)
 	p.CheckMissingTimeUnit("Window", c.Window, time.Minute)
 	p.AddIf(c.Window < 0, "Window is %v; it must be positive (0 means the default)", c.Window)
 	p.AddIf(strings.HasPrefix(c.Prefix, "/"), "Prefix is %q; it must not begin with a slash", c.Prefix)
-	p.AddIf(len(c.Prefix) > maxPrefixBytes, "Prefix has %d bytes; at most %d are possible", len(c.Prefix),
+	p.AddIf(len(c.Prefix) > maxPrefixBytes, "Prefix is %d bytes long; the maximum is %d", len(c.Prefix),
 		maxPrefixBytes)
 	return errors.Join(p...)
 }
@@ -86,7 +86,7 @@ type Store struct {
 func New(client *s3.Client, bucket string, cfg Config) (*Store, error) {
 	s := &Store{bucket: bucket, cfg: cfg.withDefaults(), connectOnce: awsclient.NewLazyConnector(nil)}
 	if err := s.setClient(client); err != nil {
-		return nil, fmt.Errorf("s3blob: the store cannot be built: %w", err)
+		return nil, fmt.Errorf("s3blob: cannot create the store: %w", err)
 	}
 	return s, nil
 }
@@ -95,12 +95,12 @@ func New(client *s3.Client, bucket string, cfg Config) (*Store, error) {
 func (s *Store) setClient(client *s3.Client) error {
 	err := s.cfg.validate()
 	if client == nil {
-		err = errors.Join(errors.New("the client is nil: make one with s3.NewFromConfig, or use Bucket"), err)
+		err = errors.Join(errors.New("the client is nil: create one with s3.NewFromConfig, or use Bucket"), err)
 	} else if s.cfg.Owner == "" && client.Options().BaseEndpoint == nil {
-		err = errors.Join(errors.New("set Config.Owner to the id of the AWS account that owns the bucket"), err)
+		err = errors.Join(errors.New("set Config.Owner to the ID of the AWS account that owns the bucket"), err)
 	}
 	if s.bucket == "" {
-		err = errors.Join(errors.New("the bucket has no name"), err)
+		err = errors.Join(errors.New("the bucket name is empty"), err)
 	}
 	if err != nil {
 		return err
@@ -258,20 +258,20 @@ func withAdvice(err error) error {
 	case "NoSuchKey":
 		return fmt.Errorf("%w: %w", results.ErrNoBlob, err)
 	case "NoSuchBucket":
-		return fmt.Errorf("%w: there is no such bucket: check the name and the region, or make it: %w",
+		return fmt.Errorf("%w: the bucket does not exist: check its name and region, or create it: %w",
 			store.ErrMisconfigured, err)
 	case "PermanentRedirect", "AuthorizationHeaderMalformed":
-		return fmt.Errorf("%w: the bucket is in another region: set AWS_REGION to that one: %w",
+		return fmt.Errorf("%w: the bucket is in a different region: set AWS_REGION to the bucket's region: %w",
 			store.ErrMisconfigured, err)
 	case "AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken":
-		return fmt.Errorf("%w: the credentials are not accepted, "+
+		return fmt.Errorf("%w: the credentials are invalid "+
 			"or lack s3:PutObject, s3:GetObject or s3:ListBucket, "+
 			"or Config.Owner does not own the bucket; see docs/runbooks.md#s3-denies-access: %w",
 			store.ErrMisconfigured, err)
 	case "InvalidObjectState":
 		return fmt.Errorf("%w: the object was moved to an archive "+
 			"by a lifecycle rule or Intelligent-Tiering: restore it with "+
-			"aws s3api restore-object, and change the rule, which Check names: %w", store.ErrMisconfigured, err)
+			"aws s3api restore-object, and change the rule that Check reports: %w", store.ErrMisconfigured, err)
 	case "EntityTooLarge":
 		return fmt.Errorf("%w: %w", store.ErrTooLarge, err)
 	}

@@ -30,16 +30,16 @@ type BlobHarness struct {
 func (h BlobHarness) validate() error {
 	var errs []error
 	if h.Open == nil {
-		errs = append(errs, errors.New("the harness has no Open: give it a function that opens the blob store"))
+		errs = append(errs, errors.New("the harness's Open is nil: set it to a function that opens the blob store"))
 	}
 	for name, k := range h.KnownFailures {
 		if !slices.ContainsFunc(blobRules(), func(rule blobRule) bool { return rule.Name == name }) {
 			errs = append(errs, fmt.Errorf("Harness.KnownFailures lists %q, which is not a rule: "+
-				"name a subtest of RunBlobs",
+				"use the name of a RunBlobs subtest",
 				name))
 		}
 		if k.Reason == "" {
-			errs = append(errs, fmt.Errorf("the harness does not say why %q is broken: set Reason", name))
+			errs = append(errs, fmt.Errorf("known failure %q has no explanation: set Reason", name))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -82,7 +82,8 @@ func RunBlobs(t *testing.T, harness BlobHarness) {
 				t.Fatal(err)
 			}
 			if len(problems) > 0 {
-				t.Skipf("known: %s\n\t%s", harness.KnownFailures[rule.Name].Reason, strings.Join(problems, "\n\t"))
+				t.Skipf("known failure: %s\n\t%s",
+					harness.KnownFailures[rule.Name].Reason, strings.Join(problems, "\n\t"))
 			}
 		})
 	}
@@ -124,7 +125,7 @@ func (s assertingBlobStore) wantBlob(what, id string, want []byte) {
 	case err != nil:
 		s.p.errorf("%s: Get: got error %q, want %d bytes", what, err, len(want))
 	case !bytes.Equal(got, want):
-		s.p.errorf("%s: Get differs from what was put: %s", what, diffBytes(got, want))
+		s.p.errorf("%s: Get returned different bytes than were stored: %s", what, diffBytes(got, want))
 	}
 }
 
@@ -156,7 +157,7 @@ func blobRules() []blobRule {
 	return []blobRule{
 		{
 			"blobs come back",
-			"Get returns exactly the bytes that were put, at any size and to every worker.",
+			"Get returns exactly the bytes that were stored, regardless of their size or which worker reads them.",
 			testBlobRoundTrip,
 		},
 		{
@@ -184,12 +185,12 @@ func blobRules() []blobRule {
 		{"concurrent blobs", "Both methods are safe for concurrent use.", testConcurrentBlobs},
 		{
 			"ended context of a blob",
-			"Both methods end promptly with an error when the context has ended.",
+			"Both methods return an error promptly if the context is already done.",
 			testBlobCanceledContext,
 		},
 		{
 			"context ends during a blob",
-			"Put keeps data whole or not at all, and both methods end promptly when the context ends.",
+			"Put stores all of the data or none of it, and both methods return promptly when the context is canceled.",
 			testBlobCancelInFlight,
 		},
 	}
@@ -206,8 +207,8 @@ func testBlobRoundTrip(p *blobRuleTester) {
 	}
 	for what, data := range map[string][]byte{
 		"one byte": {0}, "every byte": every, "lines": []byte("a\r\nb\n\n\r"),
-		"what is gzip": {0x1f, 0x8b, 0x08, 0}, "text": []byte("zwölf Euro"),
-		"some KiB": randomBytes(70_000), "5 MiB and a byte": randomBytes(largeBlobBytes + 1),
+		"a gzip header": {0x1f, 0x8b, 0x08, 0}, "text": []byte("zwölf Euro"),
+		"70 kB": randomBytes(70_000), "5 MiB and a byte": randomBytes(largeBlobBytes + 1),
 	} {
 		id := newBlobID()
 		a.mustPut(id, data, time.Time{})
@@ -227,7 +228,7 @@ func testEmptyBlob(p *blobRuleTester) {
 
 func testNoSuchBlob(p *blobRuleTester) {
 	h := p.open()
-	h.wantNoBlob("an id that was never put", newBlobID())
+	h.wantNoBlob("an id that was never stored", newBlobID())
 	id := newBlobID()
 	h.mustPut(id, []byte("there"), time.Time{})
 	h.wantNoBlob("an id similar to a stored one", id[:len(id)-1]+otherHexDigit(id[len(id)-1]))
@@ -298,7 +299,7 @@ func testBlobNoAliasing(p *blobRuleTester) {
 	}
 	clear(got)
 	_ = append(got, 1)
-	h.wantBlob("the caller changed the slice that Get gave", id, data)
+	h.wantBlob("the caller changed the slice that Get returned", id, data)
 }
 
 // testConcurrentBlobs has several goroutines write each of a few blobs concurrently while other goroutines read them.
@@ -321,7 +322,7 @@ func testConcurrentBlobs(p *blobRuleTester) {
 		all.Go(func() {
 			got, err := h.Get(p.ctx, ids[i])
 			if !errors.Is(err, results.ErrNoBlob) && (err != nil || !bytes.Equal(got, data[i])) {
-				p.errorf("concurrent Get: got %s and error %v, want it whole, or ErrNoBlob",
+				p.errorf("concurrent Get: got %s and error %v, want the complete blob or ErrNoBlob",
 					diffBytes(got, data[i]), err)
 			}
 		})
@@ -368,20 +369,20 @@ func testBlobCancelInFlight(p *blobRuleTester) {
 		ctx, cancel := context.WithCancel(p.ctx)
 		timer := time.AfterFunc(time.Duration(random.IntN(200*(i+1)))*time.Microsecond, cancel)
 		var err error
-		p.callWithTimeout("a context that ends during Put", func() { err = a.Put(ctx, id, data, futureExpiry()) })
+		p.callWithTimeout("context canceled during Put", func() { err = a.Put(ctx, id, data, futureExpiry()) })
 		timer.Stop()
 		cancel()
 		if err != nil {
-			p.wantBlobContextError("a context that ends during Put", err, context.Canceled)
+			p.wantBlobContextError("context canceled during Put", err, context.Canceled)
 		}
 		got, gone := b.Get(p.ctx, id)
 		switch absent := errors.Is(gone, results.ErrNoBlob); {
 		case gone != nil && !absent:
-			p.errorf("after a context that ended during Put: Get: got error %q, want the blob or ErrNoBlob", gone)
+			p.errorf("after a canceled Put: Get: got error %q, want the blob or ErrNoBlob", gone)
 		case err == nil && absent:
-			p.errorf("Put succeeded although its context ended, but stored nothing")
+			p.errorf("a canceled Put reported success but stored nothing")
 		case !absent && !slices.Equal(got, data):
-			p.errorf("a context that ended during Put left a partial blob: %s", diffBytes(got, data))
+			p.errorf("a canceled Put left a partial blob: %s", diffBytes(got, data))
 		}
 		a.mustPut(id, data, futureExpiry()) // retry, as after a lost response
 		b.wantBlob("a retry of a canceled Put", id, data)

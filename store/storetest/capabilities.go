@@ -10,7 +10,7 @@ func capabilityRules() []storeRule {
 	return []storeRule{
 		{
 			"capabilities",
-			"Rule 7: Describe offers everything else, because claimonce calls a capability and never its method.",
+			"Rule 7: Describe returns every optional method, because claimonce never calls those methods directly.",
 			testCapabilitiesMatchMethods,
 		},
 	}
@@ -40,7 +40,7 @@ func (r *ruleTester) wantCapabilities(when string, s store.Store) {
 		{"InheritLogger", caps.InheritLogger != nil},
 	} {
 		if _, written := reflect.TypeOf(s).MethodByName(capability.name); written && !capability.set {
-			r.errorf("%s: the store has a method %s, but its capabilities lack it, so nothing would call it",
+			r.errorf("%s: the store has a %s method, but Describe does not return it, so it would never be called",
 				when, capability.name)
 		}
 	}

@@ -15,12 +15,12 @@ import (
 func cancellationRules() []storeRule {
 	return []storeRule{
 		{
-			"ended context", "All methods end promptly with an error wrapping the context's when it ends.",
+			"ended context", "If the context is done, all methods promptly return an error that wraps ctx.Err().",
 			testCanceledContext,
 		},
 		{
 			"context ends during a call",
-			"All methods end promptly when the context ends, and leave no partial write.",
+			"All methods return promptly when the context is canceled, and leave no partial write.",
 			testCancelInFlight,
 		},
 	}
@@ -74,7 +74,7 @@ func (r *ruleTester) callWithTimeout(what string, f func()) {
 	select {
 	case <-done:
 	case <-time.After(patience):
-		r.fatalf("%s: a call has not returned for %v", what, patience)
+		r.fatalf("%s: the call did not return within %v", what, patience)
 	}
 }
 
@@ -95,7 +95,7 @@ func testCancelInFlight(p *ruleTester) {
 		timer := time.AfterFunc(time.Duration(random.IntN(100*(i+1)))*time.Microsecond, cancel)
 		var shown store.Record
 		var err error
-		p.callWithTimeout("a context that ends during CompareAndSwap", func() {
+		p.callWithTimeout("context canceled during CompareAndSwap", func() {
 			shown, err = hs[0].CompareAndSwap(ctx, after.Key, store.AtRevision(before.Revision), given)
 		})
 		timer.Stop()
@@ -105,21 +105,21 @@ func testCancelInFlight(p *ruleTester) {
 			err = nil // the store retried the call
 		}
 		if err != nil {
-			p.wantContextError("a context that ends during CompareAndSwap", err, context.Canceled)
+			p.wantContextError("context canceled during CompareAndSwap", err, context.Canceled)
 		}
 		got := hs[1].mustLoad(before.Key)
 		switch d := diffRecords(got, after); {
 		case err == nil && d != "":
-			p.errorf("CompareAndSwap succeeded although its context ended, and Load differs: %s", d)
+			p.errorf("a canceled CompareAndSwap reported success, but Load returned a different record: %s", d)
 		case d != "" && diffRecords(got, before) != "":
-			p.errorf("a context that ended during CompareAndSwap left neither the old record nor the new one: %s", d)
+			p.errorf("a canceled CompareAndSwap left neither the old record nor the new one: %s", d)
 		}
 	}
 }
 
 func goroutineLeakRules() []storeRule {
 	return []storeRule{
-		{"goroutines", "A store starts no goroutine, so its calls leak none.", testNoGoroutineLeak},
+		{"goroutines", "A store does not start goroutines, so its calls must not leak any.", testNoGoroutineLeak},
 	}
 }
 
@@ -135,8 +135,8 @@ func testNoGoroutineLeak(p *ruleTester) {
 		for range calls {
 			changed := completedRecord(rec.Key, fixedTime())
 			h.mustSwap(store.AtRevision(rec.Revision), changed)
-			h.wantConflict("between", store.AtRevision(rec.Revision), successorRecord(rec), changed)
-			h.wantStored("between", rec.Key, changed)
+			h.wantConflict("leak check", store.AtRevision(rec.Revision), successorRecord(rec), changed)
+			h.wantStored("leak check", rec.Key, changed)
 			rec = changed
 		}
 	})
@@ -150,7 +150,7 @@ func testNoGoroutineLeak(p *ruleTester) {
 		n, stack = labeledGoroutines(label)
 	}
 	if n >= calls {
-		p.errorf("%d goroutines still run %v after %d rounds of swap, conflict and load; for example:\n%s",
+		p.errorf("%d goroutines are still running %v after %d rounds of swap, conflict and load; for example:\n%s",
 			n, patience, calls, stack)
 	}
 }

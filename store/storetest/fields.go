@@ -23,14 +23,14 @@ func fieldRoundTripRules() []storeRule {
 			testTimesRoundTrip,
 		},
 		{"text", "Records round-trip exactly: strings may hold any bytes.", testTextsRoundTrip},
-		{"steps", "Records round-trip exactly: steps in their order, none, or many.", testStepsRoundTrip},
+		{"steps", "Records round-trip exactly: any number of steps, including none, in order.", testStepsRoundTrip},
 	}
 }
 
 // roundTrip writes a record and reads it back through another handle, both with Load and from a conflict.
 func (r *ruleTester) roundTrip(what string, hs []assertingStore, rec store.Record) {
 	if current, err := hs[0].CompareAndSwap(r.ctx, rec.Key, store.AbsentAt(fixedTime()), rec); err != nil {
-		r.errorf("%s: CompareAndSwap on absent: got error %v and revision %q, want success",
+		r.errorf("%s: CompareAndSwap on a new key: got error %v and revision %q, want success",
 			what, err, current.Revision)
 		return
 	}
@@ -130,19 +130,19 @@ func testTextsRoundTrip(p *ruleTester) {
 	for i, s := range odd {
 		all := p.filledRecord("", func(n int) string { return odd[(i+n)%len(odd)] + strconv.Itoa(n) })
 		all.Lease.Fence = 0 // large numbers are tested by a separate rule
-		p.roundTrip("texts are like "+formatValue(reflect.ValueOf(s)), hs, all)
+		p.roundTrip("string fields set to edge cases such as "+formatValue(reflect.ValueOf(s)), hs, all)
 
 		rec := completedRecord(newKey(), fixedTime())
 		rec.Reason, rec.Result.ContentType, rec.Result.Body, rec.Steps[0].Name = s, s, []byte(s), s
 		rec.EndedBy, rec.Steps[1].ProviderID, rec.Steps[0].DeclineReason = s, s, s
 		rec.Result.Headers = map[string]string{s: s, "X": s, "etag": "1", "ETag": "2"}
-		p.roundTrip("texts are "+formatValue(reflect.ValueOf(s)), hs, rec)
+		p.roundTrip("string fields set to "+formatValue(reflect.ValueOf(s)), hs, rec)
 	}
 }
 
 func testStepsRoundTrip(p *ruleTester) {
 	hs := p.openStoreHandles(2)
-	for what, n := range map[string]int{"an empty list": 0, "one": 1, "two of one name": 2, "many": 60} {
+	for what, n := range map[string]int{"an empty list": 0, "one": 1, "two with the same name": 2, "many": 60} {
 		rec := claimedRecord(newKey())
 		rec.Steps = make([]store.Step, n)
 		for i := range rec.Steps {
@@ -238,7 +238,7 @@ func (f *recordFieldFiller) fillKind(path string, v reflect.Value, only string) 
 	case reflect.Struct:
 		f.fillFields(path, v, only)
 	default:
-		f.errs = append(f.errs, fmt.Errorf("storetest cannot fill %s of type %v: teach recordFieldFiller",
+		f.errs = append(f.errs, fmt.Errorf("storetest cannot fill %s of type %v: add support to recordFieldFiller",
 			path, v.Type()))
 	}
 }

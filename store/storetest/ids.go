@@ -25,7 +25,7 @@ func keyEncodingRules() []storeRule {
 		},
 		{
 			"key of another",
-			"CompareAndSwap is one conditional write of next under next.Key: under any other key it is rejected.",
+			"CompareAndSwap writes next only under next.Key, and rejects a call with any other key.",
 			testWrongKeyRejected,
 		},
 	}
@@ -131,7 +131,7 @@ func (r *ruleTester) wantKeysDistinct(keys []store.Key) {
 	recs := map[store.Key]store.Record{}
 	for _, key := range keys {
 		if _, again := recs[key]; again {
-			r.fatalf("storetest made the key %s twice", formatKey(key))
+			r.fatalf("storetest generated the key %s twice", formatKey(key))
 		}
 		rec := claimedRecord(key)
 		current, err := hs[0].CompareAndSwap(r.ctx, key, store.AbsentAt(fixedTime()), rec)
@@ -140,14 +140,14 @@ func (r *ruleTester) wantKeysDistinct(keys []store.Key) {
 			r.errorf("key %s is new, but collides with the record of key %s", formatKey(key), formatKey(current.Key))
 			continue
 		case err != nil:
-			r.errorf("key %s: CompareAndSwap on absent: got error %q, want success", formatKey(key), err)
+			r.errorf("key %s: CompareAndSwap on a new key: got error %q, want success", formatKey(key), err)
 			continue
 		}
 		recs[key] = rec
 	}
 	for key, rec := range recs {
 		if d := diffRecords(hs[1].mustLoad(key), rec); d != "" {
-			r.errorf("key %s: Load shows another record: %s", formatKey(key), d)
+			r.errorf("key %s: Load returned a different record: %s", formatKey(key), d)
 		}
 	}
 }
@@ -170,7 +170,7 @@ func testInvalidUTF8Keys(p *ruleTester) {
 			switch {
 			case err == nil && loadErr == nil:
 				if d := diffRecords(stored, rec); d != "" {
-					p.errorf("key %s was stored as another: %s", formatKey(key), d)
+					p.errorf("key %s did not round-trip: %s", formatKey(key), d)
 				}
 			case !errors.Is(err, store.ErrMalformedKey) || !errors.Is(loadErr, store.ErrMalformedKey):
 				p.errorf("key %s: got error %v from CompareAndSwap and %v from Load, "+
@@ -190,12 +190,12 @@ func testWrongKeyRejected(p *ruleTester) {
 	} {
 		_, err := h.CompareAndSwap(p.ctx, key, store.AbsentAt(fixedTime()), claimedRecord(one))
 		if err == nil || errors.Is(err, store.ErrConflict) {
-			p.errorf("CompareAndSwap under a key with %s than the record's: got error %v, "+
+			p.errorf("CompareAndSwap under a key that does not match the record's (%s): got error %v, "+
 				"want one that is not a conflict",
 				what, err)
 		}
-		h.wantStored("a record of another key was rejected", key, store.Record{})
-		h.wantStored("a record was rejected under another key", one, store.Record{})
+		h.wantStored("the key argument, after a key mismatch", key, store.Record{})
+		h.wantStored("the record's own key, after a key mismatch", one, store.Record{})
 	}
 	h.mustSwap(store.AbsentAt(fixedTime()), claimedRecord(one)) // the record must be accepted under its own key
 }

@@ -22,14 +22,14 @@ func listingRules() []storeRule {
 	return []storeRule{
 		{
 			ruleAttention,
-			"List, attention list: the pages hold the records that may need attention and are due, each once, " +
-				"and no others.",
+			"List, attention list: every record that may need attention and is due is returned exactly once, " +
+				"and no other record is returned.",
 			testListsAttention,
 		},
 		{
 			ruleScan,
-			"List, scan: the pages of all segments hold what the query finds, each once, and no others, " +
-				"with results only if it asks for whole records.",
+			"List, scan: across all segments, every matching record is returned exactly once and no other record is, " +
+				"and results are included only if the query asks for full records.",
 			testScan,
 		},
 	}
@@ -128,7 +128,7 @@ func recordsToList() map[store.Key]store.Record {
 func (s assertingStore) putAll(own map[store.Key]store.Record) {
 	for _, rec := range own {
 		s.mustSwap(store.AbsentAt(fixedTime()), rec)
-		s.wantStored("to be listed", rec.Key, rec)
+		s.wantStored("before listing", rec.Key, rec)
 	}
 }
 
@@ -143,7 +143,7 @@ func testListsAttention(p *ruleTester) {
 	for _, q := range []store.Query{
 		{}, {Limit: 1}, {Limit: 5}, {Unknown: true}, {Unknown: true, Limit: 1}, {DueBy: fixedTime(), Limit: 5},
 	} {
-		what := fmt.Sprintf("the attention list, at most %d a page, only unknown outcomes: %t, only due ones: %t",
+		what := fmt.Sprintf("the attention list, at most %d per page, only unknown outcomes: %t, only due ones: %t",
 			q.Limit, q.Unknown, !q.DueBy.IsZero())
 		q.Attention = true
 		look := func() string {
@@ -204,7 +204,7 @@ func testScan(p *ruleTester) {
 		{Full: true, TotalSegments: 3, Limit: 7},
 		{Full: true, States: []store.State{store.StateCompleted, store.StateFailed, store.StateTerminated}},
 	} {
-		what := fmt.Sprintf("Scan %d, %d segments, at most %d a page", i, max(q.TotalSegments, 1), q.Limit)
+		what := fmt.Sprintf("Scan %d, %d segments, at most %d per page", i, max(q.TotalSegments, 1), q.Limit)
 		p.eventually(func() string {
 			var found []store.Record
 			for segment := range max(q.TotalSegments, 1) {

@@ -142,12 +142,12 @@ func describeCall(input, output any) string {
 	case resultSwapped, resultLoaded:
 		return what + "done"
 	case resultConflict:
-		return what + "rejected, stored is " + shortRevision(out.revision)
+		return what + "rejected, stored revision is " + shortRevision(out.revision)
 	case resultConflictThenRead:
 		return what + "rejected"
 	case resultUnknown:
 	}
-	return what + "unknown whether it landed"
+	return what + "outcome unknown"
 }
 
 // shortRevision shortens a revision for the visualization.
@@ -195,7 +195,7 @@ func (h *callHistory) checkLinearizable(key store.Key) {
 	switch result {
 	case porcupine.Ok:
 	case porcupine.Unknown:
-		h.p.errorf("a history of %d calls could not be decided within %v", len(h.calls[key]), patience)
+		h.p.errorf("the linearizability check of %d calls timed out after %v", len(h.calls[key]), patience)
 	case porcupine.Illegal:
 		path := filepath.Join(cmp.Or(h.p.harness.artifactDir, os.TempDir()),
 			"storetest-history-"+rand.Text()[:8]+".html")

@@ -116,7 +116,7 @@ func (s assertingStore) mustLoad(key store.Key) store.Record {
 // wantStored checks that the record under key equals want.
 func (s assertingStore) wantStored(what string, key store.Key, want store.Record) {
 	if d := diffRecords(s.mustLoad(key), want); d != "" {
-		s.p.errorf("%s: Load differs from what was written: %s", what, d)
+		s.p.errorf("%s: Load did not return the expected record: %s", what, d)
 	}
 }
 
@@ -210,10 +210,10 @@ func diffRecords(got, want store.Record) string {
 		return ""
 	}
 	if want.State == store.StateAbsent && got.State != store.StateAbsent {
-		return fmt.Sprintf("got a record of revision %q in state %v, want none", got.Revision, got.State)
+		return fmt.Sprintf("got a record with revision %q in state %v, want none", got.Revision, got.State)
 	}
 	if got.State == store.StateAbsent && want.State != store.StateAbsent {
-		return fmt.Sprintf("got none, want the record of revision %q", want.Revision)
+		return fmt.Sprintf("got no record, want one with revision %q", want.Revision)
 	}
 	return strings.Join(diffValues("", reflect.ValueOf(got), reflect.ValueOf(want)), "; ")
 }

@@ -33,8 +33,8 @@ func compareAndSwapRules() []storeRule {
 		{"revision", "AtRevision expects the stored record to have exactly this revision.", testSwapAtRevision},
 		{
 			"own write",
-			"A retry that conflicts with its own first try is an ordinary conflict: " +
-				"it shows its own revision.",
+			"A retry that conflicts with its own first attempt is an ordinary conflict: " +
+				"it returns the revision that the first attempt wrote.",
 			testConflictWithOwnWrite,
 		},
 		{
@@ -49,7 +49,7 @@ func testLoadAbsent(p *ruleTester) {
 	for _, h := range p.openStoreHandles(2) {
 		key := newKey()
 		h.wantStored("nothing was written", key, store.Record{})
-		h.wantStored("nothing was written, second look", key, store.Record{})
+		h.wantStored("nothing was written, second read", key, store.Record{})
 	}
 }
 
@@ -57,7 +57,7 @@ func testWrite(p *ruleTester) {
 	h := p.open()
 	first := completedRecord(newKey(), fixedTime())
 	h.mustSwap(store.AbsentAt(fixedTime()), first)
-	h.wantStored("swap on absent", first.Key, first)
+	h.wantStored("swap on a new key", first.Key, first)
 	second := successorRecord(first)
 	h.mustSwap(store.AtRevision(first.Revision), second)
 	h.wantStored("swap at a revision", first.Key, second)
@@ -70,9 +70,9 @@ func unmetPreconditions(stored store.Record) map[string]store.Precondition {
 	switch {
 	case stored.State == store.StateAbsent:
 	case stored.ExpiresAt.IsZero():
-		all["absence, where a record never expires"] = store.AbsentAt(fixedTime().AddDate(100, 0, 0))
+		all["absence, but the record never expires"] = store.AbsentAt(fixedTime().AddDate(100, 0, 0))
 	default:
-		all["absence, where a record has not expired"] = store.AbsentAt(stored.ExpiresAt.Add(-time.Second))
+		all["absence, but the record has not expired"] = store.AbsentAt(stored.ExpiresAt.Add(-time.Second))
 	}
 	return all
 }
@@ -100,16 +100,16 @@ func forEachConflictCase(
 	large := completedRecord(newKey(), fixedTime())
 	large.Result.Body = randomBytes(5000)
 	for name, stored := range map[string]store.Record{
-		"a claimed record":                   claimedRecord(newKey()),
-		"a completed record":                 completedRecord(newKey(), fixedTime()),
-		"a record with a larger result":      large,
-		"a record of an operation long over": completedRecord(newKey(), fixedTime().AddDate(-90, 0, 0)),
+		"a claimed record":               claimedRecord(newKey()),
+		"a completed record":             completedRecord(newKey(), fixedTime()),
+		"a record with a larger result":  large,
+		"a record that expired long ago": completedRecord(newKey(), fixedTime().AddDate(-90, 0, 0)),
 	} {
 		hs[0].mustSwap(store.AbsentAt(fixedTime().AddDate(-200, 0, 0)), stored)
 		for what, expect := range unmetPreconditions(stored) {
-			what = name + " is stored; expected is " + what
+			what = name + " is stored; expecting " + what
 			check(hs[0], what, expect, successorRecord(stored), stored)
-			check(hs[1], what+", of another handle", expect, successorRecord(stored), stored)
+			check(hs[1], what+", through another handle", expect, successorRecord(stored), stored)
 		}
 	}
 }
@@ -122,14 +122,14 @@ func testSwapAtRevision(p *ruleTester) {
 	r := stored.Revision
 	for what, other := range map[string]string{
 		"in lower case": strings.ToLower(r), "in upper case": strings.ToUpper(r),
-		"without its end": r[:len(r)-1], "its end": r[1:], "longer": r + "c",
-		"with a blank": r + " ", "with a blank before": " " + r, "a pattern": "Revision-%",
-		"another pattern": "Revision-*", "the owner's token": stored.Lease.Owner,
-		"its fingerprint": stored.Fingerprint,
+		"without its last byte": r[:len(r)-1], "without its first byte": r[1:], "with an extra byte": r + "c",
+		"with a trailing space": r + " ", "with a leading space": " " + r, "as a LIKE pattern": "Revision-%",
+		"as a glob pattern": "Revision-*", "replaced by the owner token": stored.Lease.Owner,
+		"replaced by the fingerprint": stored.Fingerprint,
 	} {
 		h.wantConflict("the revision "+what, store.AtRevision(other), successorRecord(stored), stored)
 	}
-	h.wantStored("after all of these", stored.Key, stored)
+	h.wantStored("after the rejected swaps", stored.Key, stored)
 	h.mustSwap(store.AtRevision(r), successorRecord(stored))
 }
 
@@ -149,7 +149,7 @@ func testConflictWithOwnWrite(p *ruleTester) {
 		hs[0].wantConflict("a write at a revision is repeated", store.AtRevision(first.Revision), second, second)
 		hs[1].wantConflict("a write at a revision is repeated by another handle",
 			store.AtRevision(first.Revision), second, second)
-		hs[1].wantStored("after the repeats", first.Key, second)
+		hs[1].wantStored("after the repeated writes", first.Key, second)
 	}
 }
 
@@ -160,13 +160,13 @@ func testStaleRevision(p *ruleTester) {
 	second := first.Clone()
 	second.Revision = newRevision()
 	hs[1].mustSwap(store.AtRevision(first.Revision), second)
-	hs[0].wantConflict("its successor differs by the revision alone",
+	hs[0].wantConflict("the new record differs only in its revision",
 		store.AtRevision(first.Revision), successorRecord(first), second)
 	third := first.Clone()
 	third.Revision = newRevision()
 	hs[1].mustSwap(store.AbsentAt(fixedTime()), third) // the second record has expired
-	hs[0].wantConflict("replaced as expired", store.AtRevision(first.Revision), successorRecord(first), third)
-	hs[0].wantConflict("replaced as expired, the one between", store.AtRevision(second.Revision),
+	hs[0].wantConflict("replaced after expiry", store.AtRevision(first.Revision), successorRecord(first), third)
+	hs[0].wantConflict("replaced after expiry, expecting the second revision", store.AtRevision(second.Revision),
 		successorRecord(first),
 		third)
 	hs[0].wantStored("at the end", first.Key, third)
@@ -178,12 +178,12 @@ func expiryRules() []storeRule {
 	return []storeRule{
 		{
 			"expiry",
-			"AbsentAt expects that the record stored has an ExpiresAt that is set and is not after t. " +
-				"t is cut to the whole second.",
+			"AbsentAt matches a stored record only if its ExpiresAt is set and is not after t. " +
+				"t is truncated to whole seconds.",
 			testExpiry,
 		},
-		{"no expiry", "A record without ExpiresAt is never replaced by AbsentAt, whatever its time is.", testNoExpiry},
-		{"no clock", "A store reads no clock: only the time in expect decides what has expired.", testIgnoresWallClock},
+		{"no expiry", "A record without ExpiresAt is never replaced by AbsentAt, regardless of time.", testNoExpiry},
+		{"no clock", "A store never reads the clock: only the time in expect determines expiry.", testIgnoresWallClock},
 		{
 			"expired is shown",
 			"An expired record is still returned by Load and by a conflict until it is replaced or deleted.",
@@ -203,7 +203,7 @@ func testExpiry(p *ruleTester) {
 		"a millisecond before":     {-time.Millisecond, false},
 		"at the second":            {0, true},
 		"a millisecond after":      {time.Millisecond, true},
-		"at the end of its second": {time.Second - time.Millisecond, true},
+		"at the end of the second": {time.Second - time.Millisecond, true},
 		"a second after":           {time.Second, true},
 		"ten years after":          {87600 * time.Hour, true},
 	} {
@@ -266,7 +266,7 @@ func testExpiredStillReturned(p *ruleTester) {
 		q := &ruleTester{ctx: p.ctx, harness: p.harness}
 		stored := completedRecord(newKey(), expiryIgnoredByTTL())
 		h.mustSwap(store.AbsentAt(expiryIgnoredByTTL()), stored)
-		assertingStore{h.Store, q}.wantConflict("of an expired record", store.AtRevision(newRevision()),
+		assertingStore{h.Store, q}.wantConflict("an expired record", store.AtRevision(newRevision()),
 			successorRecord(stored), stored)
 		if d := diffRecords(h.mustLoad(stored.Key), stored); d != "" {
 			q.errorf("Load of an expired record: %s", d)
@@ -289,12 +289,12 @@ func newerSchemaRules() []storeRule {
 	return []storeRule{
 		{
 			"newer schema is not read",
-			"A record of a newer SchemaVersion is returned as an error wrapping ErrNewerSchema.",
+			"Reading a record with a newer SchemaVersion returns an error wrapping ErrNewerSchema.",
 			testNewerSchemaNotRead,
 		},
 		{
 			"newer schema is not overwritten",
-			"A record of a newer SchemaVersion is never overwritten, expired or not.",
+			"A record with a newer SchemaVersion is never overwritten, even if it has expired.",
 			testNewerSchemaNotOverwritten,
 		},
 	}
@@ -322,10 +322,10 @@ func wantErrNewerSchema(p *ruleTester, what string, rec store.Record, err error)
 // that it would not meet.
 func newerSchemaPreconditions(newer store.Record) map[string]store.Precondition {
 	return map[string]store.Precondition{
-		"its revision":                   store.AtRevision(newer.Revision),
-		"absence, where it has expired":  store.AbsentAt(newer.ExpiresAt.AddDate(1, 0, 0)),
-		"another revision":               store.AtRevision(newRevision()),
-		"absence, where it still counts": store.AbsentAt(expiryIgnoredByTTL()),
+		"its revision":                      store.AtRevision(newer.Revision),
+		"absence after the record expires":  store.AbsentAt(newer.ExpiresAt.AddDate(1, 0, 0)),
+		"another revision":                  store.AtRevision(newRevision()),
+		"absence before the record expires": store.AbsentAt(expiryIgnoredByTTL()),
 	}
 }
 
@@ -333,7 +333,7 @@ func newerSchemaPreconditions(newer store.Record) map[string]store.Precondition 
 func (s assertingStore) wantCurrentSchemaReadable() {
 	rec := completedRecord(newKey(), fixedTime())
 	s.mustSwap(store.AbsentAt(fixedTime()), rec)
-	s.wantStored("a record of this schema", rec.Key, rec)
+	s.wantStored("a record with the current schema", rec.Key, rec)
 }
 
 func testNewerSchemaNotRead(p *ruleTester) {
@@ -367,7 +367,7 @@ func testNewerSchemaNotOverwritten(p *ruleTester) {
 			failure = err
 		}
 		if err == nil && rec.Schema <= store.SchemaVersion {
-			p.errorf("CompareAndSwap expecting %s: the newer record is gone; stored is revision %q of schema %d",
+			p.errorf("CompareAndSwap expecting %s: the newer record was overwritten by revision %q with schema %d",
 				what, rec.Revision, rec.Schema)
 		}
 	}

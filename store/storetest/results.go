@@ -14,17 +14,17 @@ func resultRules() []storeRule {
 	return []storeRule{
 		{
 			"bodies",
-			"Records round-trip exactly: a body may hold any bytes, and nil, empty and omitted bodies differ.",
+			"Records round-trip exactly: a body may hold any bytes, and nil, empty and omitted bodies are distinct.",
 			testBodiesRoundTrip,
 		},
 		{
 			"large results",
-			"Records round-trip exactly: a large body never comes back empty, cut or mixed up with another.",
+			"Records round-trip exactly: a large body never comes back empty, truncated or mixed up with another.",
 			testLargeResults,
 		},
 		{"too large", "If a record is too large to store, the error wraps ErrTooLarge.", testTooLarge},
 		{
-			"longest key", "A key within MaxKeyLength and MaxScopeLength is stored, with a large result too.",
+			"longest key", "A key within MaxKeyLength and MaxScopeLength can be stored, even with a large result.",
 			testLongestKey,
 		},
 	}
@@ -44,16 +44,16 @@ func testBodiesRoundTrip(p *ruleTester) {
 		all[i] = byte(i)
 	}
 	for what, res := range map[string]*store.Result{
-		"no result":            nil,
-		"an empty result":      {},
-		"no body, no headers":  {Status: 204},
-		"an empty body":        {Status: 200, Body: []byte{}},
-		"a body of one zero":   {Status: 200, Body: []byte{0}},
-		"every byte":           {Status: 200, Body: all},
-		"no headers in a map":  {Status: 200, Headers: map[string]string{}, Body: []byte("x")},
-		"an omitted body":      {Status: 200, Omitted: "too_large"},
-		"a content type alone": {ContentType: "text/plain"},
-		"names that differ by case, are empty, or have an empty value": {
+		"no result":           nil,
+		"an empty result":     {},
+		"no body, no headers": {Status: 204},
+		"an empty body":       {Status: 200, Body: []byte{}},
+		"a single zero byte":  {Status: 200, Body: []byte{0}},
+		"every byte":          {Status: 200, Body: all},
+		"an empty header map": {Status: 200, Headers: map[string]string{}, Body: []byte("x")},
+		"an omitted body":     {Status: 200, Omitted: "too_large"},
+		"only a content type": {ContentType: "text/plain"},
+		"header names that differ by case, are empty, or have an empty value": {
 			Headers: map[string]string{
 				"ETag": "1", "etag": "2", "": "no name", "X-Empty": "", "X-Comma": "a, b", "X-Lines": "a\r\nb",
 			},
@@ -90,10 +90,10 @@ func testLargeResults(p *ruleTester) {
 	second.Lease.Owner = first.Lease.Owner
 	second.Result.Body = randomBytes(3000)
 	hs[0].mustSwap(store.AbsentAt(fixedTime()), first)
-	hs[0].wantConflict("another result of the same owner is rejected", store.AtRevision(newRevision()), second, first)
-	hs[1].wantStored("another result of the same owner was rejected", first.Key, first)
+	hs[0].wantConflict("a new result from the same owner is rejected", store.AtRevision(newRevision()), second, first)
+	hs[1].wantStored("a new result from the same owner was rejected", first.Key, first)
 	hs[0].mustSwap(store.AtRevision(first.Revision), second)
-	hs[1].wantStored("another result of the same owner", first.Key, second)
+	hs[1].wantStored("a new result from the same owner", first.Key, second)
 }
 
 // testTooLarge checks that a huge record is either stored or rejected with ErrTooLarge. Both are valid, because the
@@ -121,7 +121,7 @@ func testTooLarge(p *ruleTester) {
 
 func testLongestKey(p *ruleTester) {
 	hs := p.openStoreHandles(2)
-	for what, char := range map[string]string{"of ASCII": "k", "of four bytes each": "\U0001F600"} {
+	for what, char := range map[string]string{"in ASCII": "k", "in four-byte characters": "\U0001F600"} {
 		key := newKey()
 		for _, part := range []*string{&key.Tenant, &key.Operation} {
 			*part += strings.Repeat(char, (store.MaxScopeLength-len(*part))/len(char))
@@ -143,8 +143,8 @@ func noAliasingRules() []storeRule {
 			"CompareAndSwap must not modify next, because the caller may retry the same call.",
 			testInputNotModified,
 		},
-		{"copies what it is given", "A store keeps no slice or map that it was given.", testCopiesInput},
-		{"copies what it returns", "A store keeps no slice or map that it returned.", testCopiesOutput},
+		{"copies what it is given", "A store must not retain a slice or map passed to it.", testCopiesInput},
+		{"copies what it returns", "A store must not retain a slice or map that it returns.", testCopiesOutput},
 	}
 }
 
@@ -199,7 +199,7 @@ func testCopiesInput(p *ruleTester) {
 		given.Steps, given.Labels, given.Result = want.Clone().Steps, want.Clone().Labels, want.Clone().Result
 		_, _ = h.CompareAndSwap(p.ctx, given.Key, store.AtRevision(newRevision()), given)
 		mutateInPlace(given)
-		h.wantStored(what+" was changed by its caller after another was rejected", want.Key, want)
+		h.wantStored(what+" was changed by its caller after a rejected write", want.Key, want)
 	}
 }
 
@@ -209,7 +209,7 @@ func testCopiesOutput(p *ruleTester) {
 		given := want.Clone()
 		returned, err := h.CompareAndSwap(p.ctx, want.Key, store.AbsentAt(fixedTime()), given)
 		if err != nil {
-			p.fatalf("CompareAndSwap on absent: got error %q, want success", err)
+			p.fatalf("CompareAndSwap on a new key: got error %q, want success", err)
 		}
 		mutateInPlace(returned)
 		h.wantStored(what+" was modified through CompareAndSwap's result", want.Key, want)

@@ -38,7 +38,8 @@ func Run(t *testing.T, harness Harness) {
 				t.Skip(missing)
 			}
 			if len(problems) > 0 {
-				t.Skipf("known: %s\n\t%s", harness.KnownFailures[rule.Name].Reason, strings.Join(problems, "\n\t"))
+				t.Skipf("known failure: %s\n\t%s",
+					harness.KnownFailures[rule.Name].Reason, strings.Join(problems, "\n\t"))
 			}
 		})
 	}
@@ -87,16 +88,16 @@ type KnownFailure struct {
 func (h Harness) validate() error {
 	var errs []error
 	if h.Open == nil {
-		errs = append(errs, errors.New("the harness has no Open: give it a function that opens the store"))
+		errs = append(errs, errors.New("the harness's Open is nil: set it to a function that opens the store"))
 	}
 	for name, k := range h.KnownFailures {
 		if !slices.ContainsFunc(storeRules(), func(rule storeRule) bool { return rule.Name == name }) {
 			errs = append(errs, fmt.Errorf("Harness.KnownFailures lists %q, which is not a rule: "+
-				"use a subtest's name, with spaces",
+				"use a subtest's name, with spaces instead of underscores",
 				name))
 		}
 		if k.Reason == "" {
-			errs = append(errs, fmt.Errorf("the harness does not say why %q is broken: set Reason", name))
+			errs = append(errs, fmt.Errorf("known failure %q has no explanation: set Reason", name))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -151,7 +152,7 @@ func CheckRule(t testing.TB, harness Harness, name string) error {
 			return r.compareWithKnownFailures(r.findViolations(t.Context(), harness), harness)
 		}
 	}
-	t.Fatalf("storetest: there is no rule %q: use a subtest's name, with spaces", name)
+	t.Fatalf("storetest: there is no rule %q: use a subtest's name, with spaces instead of underscores", name)
 	return nil
 }
 
@@ -162,7 +163,7 @@ func (r storeRule) compareWithKnownFailures(problems []string, harness Harness) 
 	case len(problems) > 0 && !isKnown:
 		return r.failure(problems...)
 	case len(problems) == 0 && isKnown && !known.Flaky:
-		const passed = "unexpected pass: the harness says that it is broken (%s); remove it from KnownFailures"
+		const passed = "unexpected pass: the rule is listed as a known failure (%s); remove it from KnownFailures"
 		return r.failure(fmt.Sprintf(passed, known.Reason))
 	}
 	return nil
@@ -170,7 +171,7 @@ func (r storeRule) compareWithKnownFailures(problems []string, harness Harness) 
 
 // failure returns an error with the rule's description, followed by one problem per line.
 func (r storeRule) failure(problems ...string) error {
-	return fmt.Errorf("%s: the contract says: %s\n\t%s", r.Name, r.Description, strings.Join(problems, "\n\t"))
+	return fmt.Errorf("%s: requirement: %s\n\t%s", r.Name, r.Description, strings.Join(problems, "\n\t"))
 }
 
 // listSkipReason returns the reason to skip a listing rule, or "" if the rule applies.
@@ -179,5 +180,5 @@ func listSkipReason(harness Harness) string {
 	if err != nil || s.Describe().List != nil { // If Open fails, the rule itself reports the error.
 		return ""
 	}
-	return "the store's capabilities have no List"
+	return "the store's capabilities do not include List"
 }

@@ -16,7 +16,7 @@ func concurrencyRules() []storeRule {
 		{
 			"many keys at a time",
 			"Per key, CompareAndSwap is linearizable: a write to one key never undoes a write to another, " +
-				"however many are written at a time.",
+				"no matter how many keys are written concurrently.",
 			testConcurrentKeys,
 		},
 		{
@@ -54,9 +54,9 @@ func testStrongRead(p *ruleTester) {
 			writer.mustSwap(store.AtRevision(rec.Revision), changed)
 			rec = changed
 		}
-		reader.wantStored("as the reader sees it", rec.Key, rec)
-		third.wantConflict("as a loser sees it", store.AtRevision(newRevision()), successorRecord(rec), rec)
-		reader.wantStored("as the reader sees it again", rec.Key, rec)
+		reader.wantStored("read through another handle", rec.Key, rec)
+		third.wantConflict("conflict on a third handle", store.AtRevision(newRevision()), successorRecord(rec), rec)
+		reader.wantStored("second read through another handle", rec.Key, rec)
 	}
 }
 
@@ -257,7 +257,7 @@ func (r *ruleTester) writeConcurrently(
 			start.wait()
 			for i := worker; i < len(recs); i += workers {
 				if _, err := hs[worker%len(hs)].CompareAndSwap(r.ctx, recs[i].Key, expect[i], recs[i]); err != nil {
-					r.errorf("CompareAndSwap expecting %s, one of many keys at a time: got error %q, want success",
+					r.errorf("CompareAndSwap expecting %s, while writing many keys: got error %q, want success",
 						formatPrecondition(expect[i]), err)
 				}
 			}
@@ -265,6 +265,6 @@ func (r *ruleTester) writeConcurrently(
 	}
 	wg.Wait()
 	for i, rec := range recs {
-		hs[i%len(hs)].wantStored("one of many keys that were written at a time", rec.Key, rec)
+		hs[i%len(hs)].wantStored("after concurrent writes to many keys", rec.Key, rec)
 	}
 }

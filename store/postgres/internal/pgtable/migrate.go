@@ -101,7 +101,8 @@ func (s Schema) runMigrationFile(ctx context.Context, pool *pgxpool.Pool, file s
 func wrapMigrationError(ctx context.Context, err error) error {
 	switch SQLState(err) {
 	case codeLockNotAvailable:
-		return fmt.Errorf("%w: a long transaction is in the way: find it in pg_stat_activity, and migrate again", err)
+		return fmt.Errorf("%w: a long-running transaction is blocking the migration: "+
+			"find it in pg_stat_activity, then migrate again", err)
 	case "42501": // insufficient_privilege
 		return configError(err, "migrate as the table's owner, who needs CREATE on the schema")
 	}

@@ -182,10 +182,11 @@ func columnProblems(m Migration, found CatalogTable) (problems []string) {
 		switch got, exists := found.column(want.Name); {
 		case !exists:
 			problems = append(problems, fmt.Sprintf(
-				"the column %s is missing: use ALTER TABLE to add it as in %s, and keep the rows", want.Name, m.File))
+				"the column %s is missing: use ALTER TABLE to add it as defined in %s, keeping the existing rows",
+				want.Name, m.File))
 		case !sameSQL(got.Type, want.Type):
 			problems = append(problems, fmt.Sprintf(
-				"the column %s is %s, not %s: use ALTER TABLE to make it as in %s, and keep the rows",
+				"the column %s is %s, not %s: use ALTER TABLE to make it match %s, keeping the existing rows",
 				want.Name, got.Type, want.Type, m.File))
 		}
 	}

@@ -23,7 +23,7 @@ func (t *Table) ResetIfReadOnly(err error) {
 	}
 }
 
-var errStaleConnection = errors.New("the server has turned read-only")
+var errStaleConnection = errors.New("the server has become read-only")
 
 // Read runs a read-only statement and passes its rows to scan. If an existing connection points to a read-only server,
 // Read retries on a new connection. It then accepts the result even from a read-only server, because an operator may

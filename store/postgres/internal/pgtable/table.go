@@ -126,15 +126,15 @@ func WithAdvice(ctx context.Context, err error) error {
 	case "42P01": // undefined_table
 		// Advise checking the search_path first. If the table exists elsewhere, a new one would hide all its records.
 		advice = "if claimonce has run before, correct the search_path or the database: with a new table, " +
-			"finished operations would run again; for a first start, " + createTableHint
+			"finished operations would run again; for a new installation, " + createTableHint
 	case "42703": // undefined_column
-		advice = `the table lacks a column: "claimonce table check --postgres URL" says how to add it`
+		advice = `the table is missing a column: run "claimonce table check --postgres URL" to see how to add it`
 	case "3F000": // invalid_schema_name
-		advice = "create the schema that the search_path names"
+		advice = "create the schema named in the search_path"
 	case "42501": // insufficient_privilege
-		advice = "grant the privileges that docs/postgres.md lists"
+		advice = "grant the privileges listed in docs/postgres.md"
 	case "28000", "28P01", "3D000": // invalid authorization, password or database
-		advice = "correct the user, password or database of the connection"
+		advice = "correct the user, password or database in the connection settings"
 	case "26000", "42P05": // a prepared statement is missing or already exists
 		advice = "behind a connection pooler, add default_query_exec_mode=exec to the URL"
 	case "54000": // program_limit_exceeded
@@ -194,7 +194,7 @@ func RunSweeper(ctx context.Context, logger *slog.Logger, sweep func(context.Con
 	logger = cmp.Or(logger, slog.Default())
 	for {
 		if _, err := sweep(ctx); err != nil && ctx.Err() == nil {
-			logger.ErrorContext(ctx, "expired rows were not deleted; the next try is in a minute", "err", err)
+			logger.ErrorContext(ctx, "failed to delete expired rows; retrying in a minute", "err", err)
 		}
 		if !backoff.Sleep(ctx, backoff.AddJitter(time.Minute)) {
 			return

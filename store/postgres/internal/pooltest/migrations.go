@@ -28,8 +28,8 @@ type MigrationSuite struct {
 // Run verifies that the SQL files, Migrate and Check are consistent with each other.
 func (m MigrationSuite) Run(t *testing.T) {
 	for name, test := range map[string]func(*testing.T){
-		"many processes run each file once":        m.testRunsOnce,
-		"another tool's table needs nothing":       m.testExternalTool,
+		"concurrent migrations run each file once": m.testRunsOnce,
+		"externally migrated table is up to date":  m.testExternalTool,
 		"each column is checked":                   m.testChecksColumns,
 		"each missing or invalid index is rebuilt": m.testRebuildsIndexes,
 	} {
@@ -115,7 +115,7 @@ func (m MigrationSuite) testRebuildsIndexes(t *testing.T) {
 		m.wantIndexRebuilt(t, pool, name, "is invalid")
 	}
 	if got := pgtest.QueryValue[[]string](t, pool, indexes); !slices.Equal(got, want) {
-		t.Errorf("got the indexes %q, want those of the files: %q", got, want)
+		t.Errorf("got indexes %q, want those created by the migration files: %q", got, want)
 	}
 }
 
