@@ -124,7 +124,7 @@ func TestARowWithoutAKeyLeadsToItsTimeline(t *testing.T) {
 		p := w.OpenPage("activity").WantAbsent("order-1")
 		p.Click("hash:"+consoletest.RefundKey("order-17").Hash()).WantHTML("<h1>order-17", "Ask the provider")
 		p.Click("hash:"+consoletest.RefundKey("order-16").Hash()).WantHTML("only the hash", "“pay-back”: completed").
-			WantHTML("Find the record").WantAbsent("order-16").Click("Search by the hash").WantHTML("Scan the table")
+			WantHTML("Find the record").WantAbsent("order-16").Click("Search by hash").WantHTML("Scan the table")
 	})
 }
 
@@ -146,7 +146,7 @@ func TestATimelineHasEachAttemptAndOutlivesTheRecord(t *testing.T) {
 		p.Get("activity?state=retryable").WantHTML("payout-1").Get("activity?state=failed").WantAbsent("payout-1")
 		p.Click("payout-1").WantHTML("Hash in logs").WantAbsent("set IncludeDetails").WantHTML(story...)
 		w.Store.Delete(key)
-		p.Click("payout-1").WantHTML("the store has none").WantHTML(story...)
+		p.Click("payout-1").WantHTML("The store has no record").WantHTML(story...)
 		w.OpenPage(operation("order-17")).WantHTML("set IncludeDetails")
 	})
 }

@@ -78,9 +78,10 @@ func TestNewNamesEveryWrongSetting(t *testing.T) {
 func TestADedupeClientAloneGivesAReadOnlyConsoleForThisMachine(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
 		w.OpenPage("").WantHTML("read-only", "cannot tell whether workers are running").
-			Click("order-17").WantHTML("You may not decide", "A worker claimed it", "has no audit table").
+			Click("order-17").
+			WantHTML("not have permission to make decisions", "A worker claimed it", "has no audit table").
 			Click("Dead letters").WantHTML("No queue is configured").
-			Click("Decisions").WantHTML("reads no audit table")
+			Click("Decisions").WantHTML("No audit table is configured")
 		proxied := w.OpenPage("").SendRequest("GET", "", nil, func(r *http.Request) {
 			r.Header.Set("X-Forwarded-For", "192.0.2.1")
 		})

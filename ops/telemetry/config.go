@@ -81,8 +81,8 @@ const maxTenantLabels = 1000
 
 func (c Config) validate() error {
 	var p configcheck.Problems
-	p.AddIf(c.System == "", "System is empty; name where messages come from, for example telemetry.SQS")
-	p.AddIf(c.MaxTenants < 0 || c.MaxTenants > maxTenantLabels, "MaxTenants is %d; it must be from 0 to %d",
+	p.AddIf(c.System == "", "System is empty; set it to the name of the messaging system, such as telemetry.SQS")
+	p.AddIf(c.MaxTenants < 0 || c.MaxTenants > maxTenantLabels, "MaxTenants is %d; it must be between 0 and %d",
 		c.MaxTenants,
 		maxTenantLabels)
 	return errors.Join(p...)

@@ -49,7 +49,7 @@ func New(cfg Config) (*Telemetry, error) {
 	var err error
 	t.metrics, err = newInstruments(t.meter)
 	if err != nil {
-		return nil, fmt.Errorf("telemetry: making the instruments: %w", err)
+		return nil, fmt.Errorf("telemetry: creating instruments: %w", err)
 	}
 	return t, nil
 }

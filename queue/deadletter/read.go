@@ -70,7 +70,7 @@ type attributeReader struct {
 // quote the attribute's value.
 func (r *attributeReader) recordError(name string, err error) {
 	if err != nil {
-		r.err = errors.Join(r.err, fmt.Errorf("deadletter: the attribute %s cannot be read", name))
+		r.err = errors.Join(r.err, fmt.Errorf("deadletter: attribute %s cannot be read", name))
 	}
 }
 

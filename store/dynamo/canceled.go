@@ -61,11 +61,11 @@ func (e *CanceledError) advice() string {
 	case e.Code == reasonValidation:
 		return e.Message + "; fix the write"
 	case e.Code == reasonCollection && e.Index < 0:
-		return "the record's item collection is full, which a local index limits; use another table"
+		return "the record's item collection is full (a local index limits its size); use another table"
 	case e.Code == reasonCollection:
 		return "the item collection is full"
 	case e.Code == reasonConflict:
-		return "another transaction has the item; try again soon"
+		return "another transaction is using the item; try again soon"
 	case e.Code == reasonThrottling || e.Code == reasonThroughput:
 		return "too many requests; back off, then try again"
 	}
@@ -112,7 +112,7 @@ func (s *Store) handleCanceledTx(
 	}
 	i := mostPermanentCancelReason(reasons)
 	if i < 0 {
-		unexplained := fmt.Errorf("nothing was written, the server does not say why: %w", err)
+		unexplained := fmt.Errorf("nothing was written, and the server gave no reason: %w", err)
 		return s.readBackTxOutcome(ctx, expect, next, unexplained)
 	}
 	c := &CanceledError{

@@ -37,7 +37,7 @@ async function resolve(page, order) {
   await page.getByLabel('Reason').fill('checked on the dashboard');
   await button(page, paid ? 'Resolve' : 'Allow retry').click();
   await see(page, 'Done', 'report');
-  await link(page, 'See what else needs you').click();
+  await link(page, 'Back to the overview').click();
   return provider;
 }
 
@@ -68,14 +68,14 @@ async function redrive(page) {
   await see(page, '2 done', 'redriven');
   for (const spy of spies) clicks += spy.mock.callCount();
   mock.restoreAll();
-  await link(page, 'See what else needs you').click();
+  await link(page, 'Back to the overview').click();
   return clicks;
 }
 
 async function confirmRedrive(page) {
   await page.getByLabel('Reason').fill('the bank is open');
   await button(page, 'Redrive').click();
-  await link(page, 'See what else needs you').click();
+  await link(page, 'Back to the overview').click();
 }
 
 // finishPayouts reads the dead letter without a key, then redrives the partially completed payout from its own page.
