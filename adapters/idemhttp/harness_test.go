@@ -22,7 +22,7 @@ const (
 		idemhttptest.SummaryOmitted
 )
 
-// Short names for the parts of a request and the steps of a handler.
+// Short aliases for request options and handler building blocks.
 var (
 	header, key, method, body = idemhttptest.WithHeader, idemhttptest.WithKey, idemhttptest.WithMethod,
 		idemhttptest.WithBody
@@ -39,7 +39,7 @@ func newHarness(t *testing.T, store store.Store, edits ...func(*idemhttp.Config)
 	return &harness{idemhttptest.New(t, store, edits...)}
 }
 
-// under sets the recovery of the routes that the harness makes from now on.
+// under sets the recovery policy for routes that the harness creates after this call.
 func (h *harness) under(recovery dedupe.Recovery) *harness {
 	h.Recovery = recovery
 	return h

@@ -19,7 +19,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// Retry-After follows the run, not the lease.
+// Retry-After depends on how long the handler has been running, not on when its lease expires.
 func TestSlowHandlerKeepsItsClaim(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -89,7 +89,7 @@ func TestReconciledOutcomeReachesTheClient(t *testing.T) {
 	}
 }
 
-// reconcile runs a reconciler with a dedupe client of its own, as another process would.
+// reconcile runs a reconciler with its own dedupe client, as a separate process would.
 func (h *harness) reconcile(recovery dedupe.Recovery) {
 	client, clientErr := dedupe.NewClient(h.Store, dedupe.Config{ReconcileGroup: "checkout-api"})
 	reconciler, err := reconcile.New(client, "pay", recovery, reconcile.Config{})
@@ -118,7 +118,7 @@ func TestOperatorsResolutionReachesTheClient(t *testing.T) {
 	}
 }
 
-// decide resolves the operation as an operator.
+// decide applies an operator's resolution to the default request's record.
 func (h *harness) decide(resolution rules.Resolve) {
 	resolution.Operator = "ann"
 	rec := dedupetest.LoadRecord(h.T.Context(), h.Middleware.Dedupe(), h.DefaultRequestKey())
@@ -145,7 +145,7 @@ func TestRequestThatFindsTheAttemptsUsedUpGetsA503(t *testing.T) {
 	h.ServeInProcess(h.ProtectedHandler(charge, say(503, "")))
 	h.PostAndWantResponse(crashed)
 
-	// This handler is rejected, which uses up the last attempt.
+	// The record's steps conflict with this route's recovery policy, and the rejection uses up the last attempt.
 	h.under(dedupe.AtMostOnce()).ServeInProcess(h.ProtectedHandler(say(201, receipt)))
 	h.PostAndWantResponse("503 attempts_exhausted retry")
 
@@ -163,7 +163,7 @@ func TestStatusesInTheOtherModes(t *testing.T) {
 		h.PostAndWantResponse("429")
 		h.ServeInProcess(h.ProtectedHandler(say(500, "")))
 		h.PostAndWantResponse(after500)
-		// The 500 may have charged, so the client must not hear "declined".
+		// The attempt that returned 500 may have charged the card, so the client must not be told it was declined.
 		h.ServeInProcess(h.ProtectedHandler(say(402, "")))
 		h.PostAndWantResponse(pending)
 	}
@@ -212,7 +212,7 @@ func TestFailureIsRecordedEvenIfItsResponseDoesNotFit(t *testing.T) {
 	h.PostAndWantResponse("402 operation_failed replayed")
 }
 
-// An export marks each record that it strips, also a failure that never had a response.
+// An export marks the result as archived on every record that it strips, even on a failure that never had a response.
 func TestArchivedFailureWithoutAStatusIsStillRejected(t *testing.T) {
 	t.Parallel()
 	records := memstore.New()
@@ -270,13 +270,13 @@ func TestRouteThatCompletesWithoutAStepIsWarnedOf(t *testing.T) {
 	}
 }
 
-// lookupRecovery has lookup functions for the steps charge and ship, which find nothing.
+// lookupRecovery returns a Lookup recovery whose lookups for the "charge" and "ship" steps never find anything.
 func lookupRecovery() dedupe.Recovery {
 	find := func(context.Context, reconcile.Query) (string, bool, error) { return "", false, nil }
 	return reconcile.Lookup(time.Minute, reconcile.Step("charge", find), reconcile.Step("ship", find))
 }
 
-// After a rollback, the old handler would charge outside a step.
+// After a rollback to a version without steps, the old handler would ignore the recorded step and charge again.
 func TestRouteThatNeedsNoStepsIsRejectedOverStartedSteps(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, memstore.New()).under(lookupRecovery())

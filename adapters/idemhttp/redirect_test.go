@@ -24,14 +24,14 @@ func TestKeyFollowsARedirect(t *testing.T) {
 			}
 		}))
 		h.PostAndWantResponse("201", noBody)
-		h.PostAndWantResponse("201 replayed", noBody) // A retry starts at the old address again.
+		h.PostAndWantResponse("201 replayed", noBody) // A retry starts from the original URL.
 		h.PostAndWantResponse("201 replayed", noBody, func(req *http.Request) { req.URL.Path = "/v3" })
 		h.PostAndWantResponse("422 idempotency_key_reuse")
 		h.WantStateAndRuns(store.StateCompleted, 3)
 	}
 }
 
-// noBody lets the test's client follow redirects, because it cannot send a body twice.
+// noBody removes the request body. The test client cannot resend a body, so it would not follow redirects otherwise.
 func noBody(r *http.Request) { r.Body = http.NoBody }
 
 func TestRedirectAdmitsNoOtherRequestAfterAPossibleEffect(t *testing.T) {
@@ -60,7 +60,8 @@ func TestOnlyTheSameMethodAndBodyFollowARedirect(t *testing.T) {
 	}
 }
 
-// A 422 at the new address would invite a new key for a payment that may have been made.
+// A 422 from the new URL would prompt the client to retry with a new key, even though the payment may have gone
+// through.
 func TestKeyFollowsARedirectAfterAPossibleEffect(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, memstore.New()).under(dedupe.SameKey(dedupe.Forever))
@@ -94,7 +95,8 @@ func TestKeyFollowsARedirectUnderNewFingerprintSettings(t *testing.T) {
 	h.PostAndWantResponse("201 replayed")
 }
 
-// A router that removes a slash responds just like a handler that creates a parcel and then shows the list of parcels.
+// A router's trailing-slash redirect is indistinguishable from a handler that creates a parcel and then redirects to
+// the list of parcels.
 func TestRedirectThatMayBeARoutersIsLoggedAndNeverRunsAgain(t *testing.T) {
 	t.Parallel()
 	for location, wantAdvice := range map[string]bool{

@@ -38,7 +38,7 @@ func TestSpellingsOfAKey(t *testing.T) {
 	}
 }
 
-// Trace headers change with every attempt, and do not count.
+// Trace headers change on every attempt, so they are not part of the fingerprint.
 func TestFingerprintCoversMethodPathQueryAndBody(t *testing.T) {
 	t.Parallel()
 	r := newHarness(t, memstore.New())
@@ -72,7 +72,7 @@ func TestBrokenUploadsClaimNothing(t *testing.T) {
 	h := newHarness(t, memstore.New())
 	h.ServeInProcess(h.ProtectedHandler())
 	h.PostAndWantResponse("413 body_too_large", body(kib(1025)))
-	// A middleware read it.
+	// Simulate a body that an earlier middleware has already consumed.
 	h.PostAndWantResponse("400 body_malformed", body(""), func(r *http.Request) { r.ContentLength = 7 })
 	cut, client := io.Pipe()
 	client.CloseWithError(io.ErrUnexpectedEOF)
@@ -88,11 +88,12 @@ func TestConsumedBodyOfUnknownLengthIsRejected(t *testing.T) {
 		_, _ = io.Copy(io.Discard, req.Body)
 		h.ServeHTTP(w, req)
 	}))
-	r.PostAndWantResponse("400 body_malformed") // The test's client sends chunks.
+	r.PostAndWantResponse("400 body_malformed") // The test client uses chunked encoding.
 	r.PostAndWantResponse("201", noBody)
 }
 
-// Proxies repeat a PUT or DELETE by themselves. Under an invented key, the repeat would pay again.
+// Proxies retry PUT and DELETE requests automatically. If the middleware generated a key for requests without one, each
+// retry would get a different key and pay again.
 func TestEveryMethodThatChangesSomethingNeedsAKey(t *testing.T) {
 	t.Parallel()
 	r := newHarness(t, memstore.New())
@@ -105,7 +106,7 @@ func TestEveryMethodThatChangesSomethingNeedsAKey(t *testing.T) {
 			r.PostAndWantResponse("200 replayed", method(name), key(name))
 		}
 	}
-	// JSON's function always gets an operation.
+	// A JSON handler always runs as an operation, so it requires a key even for GET.
 	r.PostAndWantResponse("400 idempotency_key_missing", method(http.MethodGet), key())
 	r.WantStateAndRuns(store.StateAbsent, 10)
 }
@@ -120,7 +121,7 @@ func TestReadWithoutAKeyBypassesTheStore(t *testing.T) {
 	h.PostAndWantResponse("200", method(http.MethodGet), key())
 }
 
-// Forgetting the tenant is not possible.
+// New requires either Tenant or SingleTenant, so that tenant scoping cannot be left out by accident.
 func TestNewNamesEveryWrongSetting(t *testing.T) {
 	t.Parallel()
 	_, err := idemhttp.New(nil, idemhttp.Config{DuplicateWait: -1, MaxBodyBytes: -1})
@@ -166,7 +167,7 @@ func TestPathAndQueryAreComparedByValue(t *testing.T) {
 		r.PostAndWantResponse("200 replayed", target("/a%3ab/c", "id=1&id=2&why=too%20late"))
 		r.PostAndWantResponse(reuse, target("/a:b/c", "why=too+late&id=2&id=1"))
 		r.PostAndWantResponse(reuse, target("/a:b%2Fc", "why=too+late&id=1&id=2"))
-		// The parser skips this field.
+		// The query parser drops a field that contains a semicolon, but the request must still count as different.
 		r.PostAndWantResponse(reuse, target("/a:b/c", "why=too+late&id=1&id=2&cents=1;2"))
 	}
 }
@@ -182,7 +183,8 @@ func TestFormIsComparedByValue(t *testing.T) {
 	h.PostAndWantResponse(reuse, header("Content-Type", "text/plain"), body("why=too%20late&id=1&id=2"))
 }
 
-// upload sends files of the form "field filename content", with a new boundary each time.
+// upload returns a request option that sets a multipart body with a random boundary. Each file is given as "field
+// filename content".
 func upload(files ...string) edit {
 	var text strings.Builder
 	form := multipart.NewWriter(&text)
@@ -209,12 +211,12 @@ func TestMultipartIsComparedByItsParts(t *testing.T) {
 	h.PostAndWantResponse(reuse, upload("page 1.txt one", "page 2.txt two", "logo b.png x"))
 	h.PostAndWantResponse(reuse, upload("page 1.txt one", "page 2.txt two"))
 
-	// Bodies that lack their boundary have no parts, but they still differ.
+	// A body that does not contain its boundary has no parts, but two such bodies must still be told apart.
 	h.PostAndWantResponse("200", key("broken"), upload(), body("one"))
 	h.PostAndWantResponse(reuse, key("broken"), upload(), body("two"))
 }
 
-// Rails gives the cents to Ann in the first order, and to Bob in the second.
+// Field order matters in a list: Rails assigns the amount to Ann or to Bob, depending on whose name it follows.
 func TestFieldsOfAListKeepTheirOrder(t *testing.T) {
 	t.Parallel()
 	const ann, bob, cents = "p[][to]=ann&", "p[][to]=bob&", "p%5B%5D[cents]=900&"
@@ -251,8 +253,9 @@ func TestMultipartOfAnyShapeIsADuplicateOfItself(t *testing.T) {
 
 const day = 24 * time.Hour
 
-// forRequestAndWebhook gives f a harness, and the edit that dates a request. A webhook gets its key and its time from
-// the same headers, so that both can be treated alike.
+// forRequestAndWebhook runs f twice, once for ordinary requests and once for webhooks. madeAt returns an option that
+// sets a request's creation time. The webhook is configured to read its key and creation time from the standard
+// headers, so that f can send the same requests in both cases.
 func forRequestAndWebhook(t *testing.T, f func(h *harness, madeAt func(time.Time) edit)) {
 	t.Helper()
 	const createdAt = "Operation-Created-At"

@@ -13,8 +13,9 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A customer tops up a wallet every 30 days, with the same key. If the record expired before the provider forgot that
-// key, the provider would replay its old charge, and the handler would credit the wallet for nothing.
+// A customer tops up a wallet every 30 days and always uses the same key. If the record expired while the provider
+// still remembered the key, the provider would replay the old charge, and the handler would credit the wallet without
+// collecting any money.
 func TestReusedKeyNeverBuysTwiceForOneCharge(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour

@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// An operator may have paid a terminated operation by hand, so no response may invite a new key.
+// An operator who terminated an operation may have made the payment manually, so no response may prompt the client to
+// retry with a new key.
 
 const terminated = "500 operation_terminated"
 
@@ -37,7 +38,7 @@ func TestTerminationReplacesAStoredDecline(t *testing.T) {
 	h.WantStateAndRuns(store.StateTerminated, 1)
 }
 
-// terminateMeanwhile acts as an operator who finds the running request's lease expired.
+// terminateMeanwhile terminates the running request's operation, as an operator could after its lease has expired.
 func (h *harness) terminateMeanwhile(http.ResponseWriter, *http.Request) {
 	rec := dedupetest.LoadRecord(h.T.Context(), h.Middleware.Dedupe(), h.DefaultRequestKey())
 	decision := rules.Resolve{To: store.StateTerminated, Operator: "ann", NewOwner: "ann"}
@@ -79,7 +80,7 @@ func TestTerminationWhileTheHandlerRuns(t *testing.T) {
 	}
 }
 
-// The first response is no replay, so only its body can stop the retries.
+// The first response is not marked as a replay, so only its body can tell the client not to retry.
 func TestClientNeitherRetriesATerminatedOperationNorTakesItForAFailure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

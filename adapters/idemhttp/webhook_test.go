@@ -31,10 +31,11 @@ func signed(r *http.Request, _ []byte) error {
 
 func justNow(*http.Request, []byte) (time.Time, error) { return time.Now(), nil }
 
-// deliver sends "METHOD signature body" lines to a handler that fails on "down". It returns statuses and runs.
+// deliver sends one webhook request for each line, given as "METHOD signature body". The handler fails if the body
+// contains "down". deliver returns the space-separated status codes and the number of successful handler runs.
 func deliver(t *testing.T, webhook *idemhttp.WebhookConfig, lines ...string) (statuses string, runs int) {
 	t.Helper()
-	// The default logger must do.
+	// Leave Logger unset to check that the default works.
 	e, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true, Webhook: webhook})
 	if err != nil {
 		t.Fatal(err)
@@ -64,7 +65,7 @@ func TestWebhookRunsOnceAlthoughItsRedeliveriesDiffer(t *testing.T) {
 		`POST good {"id":"evt 1","try":"down"}`,
 		`POST good {"id":"evt 1","try":2}`,
 		`POST good {"id":"evt 1","try":3}`,
-		`POST bad {"id":"evt 1"}`, // It must not see the stored response.
+		`POST bad {"id":"evt 1"}`, // A forged request must not get the stored response.
 		`POST good {}`,
 		`POST good {"id":"a","id":"b"}`)
 	if want := "401 401 502 204 204 401 400 400"; got != want || runs != 1 {
@@ -143,7 +144,7 @@ func TestWebhookWithoutAReadableTimeDoesNotRun(t *testing.T) {
 	}
 }
 
-// Some senders never repeat an event after a 4xx.
+// Some webhook senders never redeliver an event after a 4xx, so a temporary failure must result in a 5xx.
 func TestEachFunctionOfAWebhookCanAskForARetry(t *testing.T) {
 	t.Parallel()
 	failIn := func(name string, body []byte) error {
@@ -165,7 +166,7 @@ func TestEachFunctionOfAWebhookCanAskForARetry(t *testing.T) {
 	}
 }
 
-// The senders' SDKs take the request, and read its body themselves.
+// Webhook providers' SDKs take an *http.Request and read the body themselves.
 func TestEachFunctionOfAWebhookCanReadTheBody(t *testing.T) {
 	t.Parallel()
 	const form = "account=a&id=7"
@@ -215,9 +216,10 @@ func TestWebhookFromMoreThanADayAheadIsRejected(t *testing.T) {
 	})
 }
 
-// These tests say which responses end a webhook's event. Its sender repeats it until it gets a 2xx.
+// The following tests check which responses are final for a webhook event, assuming that the sender redelivers the
+// event until it gets a 2xx.
 
-// newWebhookHarness takes the harness's usual request for an event.
+// newWebhookHarness returns a harness that treats the default request as a webhook event.
 func newWebhookHarness(t *testing.T, recovery dedupe.Recovery) *harness {
 	t.Helper()
 	id := func(r *http.Request, _ []byte) (string, error) { return r.Header.Get("Idempotency-Key"), nil }
@@ -227,7 +229,7 @@ func newWebhookHarness(t *testing.T, recovery dedupe.Recovery) *harness {
 	}).under(recovery)
 }
 
-// returning serves a typed function that returns a result with the status, and err.
+// returning serves a JSON handler that returns err and a result with the given status.
 func (h *harness) returning(status int, err error) {
 	handle := func(context.Context, *dedupe.Operation, order) (dedupe.Result, error) {
 		h.Runs.Add(1)
@@ -254,7 +256,7 @@ func TestRejectedWebhookRunsWhenItIsSentAgain(t *testing.T) {
 	}
 }
 
-// Many handlers return 400 to any error, also after their effect.
+// Many handlers respond with 400 to any error, even one that occurs after the side effect.
 func TestWebhookWithoutStepsRunsAtMostOnceAlthoughItIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, status := range []int{400, 402, 409, 410, 422} {
@@ -266,7 +268,7 @@ func TestWebhookWithoutStepsRunsAtMostOnceAlthoughItIsRejected(t *testing.T) {
 	}
 }
 
-// An event may come before its order. The handler then rejects it before it has called its step.
+// An event can arrive before the order that it refers to. The handler then rejects it without running any step.
 func TestWebhookUnderAtMostOnceCanAskForALaterDelivery(t *testing.T) {
 	t.Parallel()
 	h := newWebhookHarness(t, dedupe.AtMostOnce())
@@ -367,7 +369,7 @@ func TestWebhooksRejectionDoesNotResolveAnUnknownOutcome(t *testing.T) {
 	}
 }
 
-// A redirect may show a receipt after the work, or a login page in its place.
+// A redirect is ambiguous: it may lead to a receipt because the work was done, or to a login page because it was not.
 func TestRedirectedWebhookIsLeftToAnOperator(t *testing.T) {
 	t.Parallel()
 	for _, recovery := range dedupetest.RecoveryByMode {
@@ -393,7 +395,7 @@ func TestWebhooksHandlerThatJustReturnsRunsOnce(t *testing.T) {
 	h.WantStateAndRuns(store.StateUnknown, 1)
 }
 
-// A lost lease cuts the function's call short, and many functions respond to any failed call with a 4xx.
+// Losing the lease cancels the handler's downstream call, and many handlers respond to any failed call with a 4xx.
 func TestWebhooksRejectionAfterALostLeaseProvesNothing(t *testing.T) {
 	t.Parallel()
 	for _, err := range []error{nil, idemhttp.Fail(400, "not_paid", "")} {
@@ -402,7 +404,7 @@ func TestWebhooksRejectionAfterALostLeaseProvesNothing(t *testing.T) {
 			pay := func(ctx context.Context, _ *dedupe.Operation, _ order) (dedupe.Result, error) {
 				h.Runs.Add(1)
 				h.StoreDown.Store(true)
-				<-ctx.Done() // The payment has left, and its response never comes.
+				<-ctx.Done() // The payment was sent, but its response never arrives.
 				h.StoreDown.Store(false)
 				return dedupe.Result{Status: http.StatusBadRequest}, err
 			}

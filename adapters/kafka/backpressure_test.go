@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// hot fills a partition with n records of some keys.
+// hot produces n records to a partition, spread over the given number of record keys.
 func (x *team) hot(partition int32, n, keys int) {
 	all := make([]*kgo.Record, n)
 	for i := range all {
@@ -30,7 +30,7 @@ func (x *team) hot(partition int32, n, keys int) {
 	x.produce(all...)
 }
 
-// first waits for what comes first.
+// first blocks until free is closed, limit elapses, or ctx is done. It returns ctx.Err().
 func first(ctx context.Context, free <-chan struct{}, limit time.Duration) error {
 	select {
 	case <-free:
@@ -40,7 +40,7 @@ func first(ctx context.Context, free <-chan struct{}, limit time.Duration) error
 	return ctx.Err()
 }
 
-// later fails until it is free.
+// later returns a RetryAfter error until free is closed.
 func later(_ context.Context, free <-chan struct{}) error {
 	select {
 	case <-free:
@@ -50,13 +50,13 @@ func later(_ context.Context, free <-chan struct{}) error {
 	}
 }
 
-// Whatever a partition has that cannot be run for now, others go on, and memory stays bounded.
+// No matter why some partitions are backed up, the others keep making progress and memory use stays bounded.
 func TestCongestedPartitionsLeaveMemoryForOthers(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	const most = 200
 	for name, c := range map[string]struct {
-		keys  int // of the stuck partitions
+		keys  int // number of record keys in each stuck partition
 		stuck func(ctx context.Context, free <-chan struct{}) error
 	}{
 		"a handler that runs for long": {
@@ -107,7 +107,8 @@ func TestCongestedPartitionsLeaveMemoryForOthers(t *testing.T) {
 	}
 }
 
-// Ten thousand keys wait, more than there is room for: memory stays bounded, and another partition goes on.
+// Ten thousand keys are waiting for a retry, which is more than the source can buffer. Memory use must stay bounded,
+// and the other partition must keep making progress.
 func TestTenThousandKeysThatWait(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -136,8 +137,8 @@ func TestTenThousandKeysThatWait(t *testing.T) {
 	})
 }
 
-// kgo.ServerSideBalancer alone is enough to speak the newer protocol, although the client's own documentation asks for
-// another balancer, too.
+// kgo.ServerSideBalancer alone enables the newer consumer group protocol, even though the franz-go documentation says
+// that a second balancer is required.
 func TestServerSideBalancerNeedsNoOther(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -153,13 +154,14 @@ func TestServerSideBalancerNeedsNoOther(t *testing.T) {
 	})
 }
 
-// A pause does not outlive the assignment, although the client's own does.
+// A partition must not stay paused after it is revoked and reassigned, even though franz-go keeps pauses across
+// rebalances.
 func TestPausedPartitionsComeBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 2)
 		x.kafka.MaxRecords, x.kafka.Drain = 100, time.Second
-		x.kafka.Options = append(x.kafka.Options, kgo.Balancers(kgo.RangeBalancer())) // takes all away with each change
+		x.kafka.Options = append(x.kafka.Options, kgo.Balancers(kgo.RangeBalancer())) // A rebalance revokes everything.
 		free := make(chan struct{})
 		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
 			return first(ctx, free, time.Hour)
@@ -185,7 +187,8 @@ func TestPausedPartitionsComeBack(t *testing.T) {
 	})
 }
 
-// A paused worker keeps its partitions, for longer than any session, and does them when it is resumed. Others go on.
+// A paused worker keeps its partitions well beyond the session timeout and processes them once it is resumed. Other
+// workers are unaffected.
 func TestPauseKeepsPartitions(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -218,8 +221,8 @@ func TestPauseKeepsPartitions(t *testing.T) {
 	})
 }
 
-// A message that waits keeps its own bytes, not all that came with it from the broker. Not parallel: it measures the
-// process.
+// A message that is waiting for a retry must retain only its own bytes, not the whole fetch response. This test is not
+// parallel because it measures the heap of the entire process.
 //
 //nolint:paralleltest // see above
 func TestWhatWaitsKeepsItsOwnMemory(t *testing.T) {
@@ -248,7 +251,7 @@ func TestWhatWaitsKeepsItsOwnMemory(t *testing.T) {
 		x.start()
 		x.await("the others are done", time.Minute, func() bool { return len(x.ran()) == of-of/each })
 		time.Sleep(time.Minute)
-		// The store is in this process too, but the size of its records says nothing about the source.
+		// Empty the store, which shares the heap, so that its records are not counted against the source.
 		if records, ok := x.store.(*register); ok {
 			records.mu.Lock()
 			records.all = map[string]store.Record{}
@@ -268,7 +271,7 @@ func heap() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// fetched counts what the client reads from the broker.
+// fetched counts the records that the client fetches from the broker.
 type fetched struct{ records atomic.Int64 }
 
 // OnFetchBatchRead implements [kgo.HookFetchBatchRead].
@@ -276,7 +279,7 @@ func (f *fetched) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m kg
 	f.records.Add(int64(m.NumRecords))
 }
 
-// A source that is full reads nothing twice.
+// A source whose buffer is full should not discard records and fetch them again. The test allows 10% extra fetches.
 func TestNothingIsFetchedTwiceUnderLoad(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()

@@ -11,8 +11,8 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 )
 
-// What the source costs beside the bare client, in one process with the broker: records with a key of a thousand and
-// two headers.
+// BenchmarkSource measures the source's overhead compared with a plain franz-go client, using an in-process broker.
+// Each record has two headers and one of about a thousand keys.
 func BenchmarkSource(b *testing.B) {
 	c, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(4, "work"), kfake.SeedTopics(1, "dead"))
 	if err != nil {

@@ -16,10 +16,10 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// afterLongDrain is the least time that a worker gives its source to close.
+// afterLongDrain is the minimum time that a worker allows for closing its source.
 const afterLongDrain = 5 * time.Second
 
-// holding returns a source that has received one record of each of two partitions, and a function that acks them.
+// holding returns a source that has received one record from each of two partitions, and a function that acks both.
 func (x *team) holding() (s *kafka.Source, ack func()) {
 	x.t.Helper()
 	x.jobs(0, 1)
@@ -47,7 +47,8 @@ func closeAfterLongDrain(t *testing.T, s *kafka.Source) {
 	}
 }
 
-// A client that reports metrics, as is the default, waits a second for the broker to take its last report.
+// With client metrics enabled, which is the default, a closing client waits up to a second for the broker to accept its
+// final report.
 func TestCloseEndsInTimeIfASilentBrokerCollectsMetrics(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -65,14 +66,14 @@ func TestCloseEndsInTimeIfASilentBrokerCollectsMetrics(t *testing.T) {
 	})
 }
 
-// The rebalance's own commit holds the lock that the last commit needs.
+// The commit made during the rebalance holds the lock that the final commit needs.
 func TestCloseEndsInTimeBesideARebalanceWhoseCommitHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 2)
 		s, ack := x.holding()
 		x.start()
-		time.Sleep(8 * time.Second) // The rebalance now waits for the held record.
+		time.Sleep(8 * time.Second) // The rebalance is now waiting for the unacked record.
 		x.mute(kmsg.OffsetCommit)
 		leaves := x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.LeaveGroup}, Observe: true, Count: -1})
 		ack()
@@ -84,7 +85,8 @@ func TestCloseEndsInTimeBesideARebalanceWhoseCommitHangs(t *testing.T) {
 	})
 }
 
-// The client's own request to leave waits for the rebalance, and the others would wait for the session's end.
+// franz-go does not leave the group until the rebalance finishes. Unless the source sends LeaveGroup itself, the other
+// members have to wait for its session to expire.
 func TestCloseLeavesTheGroupAfterACommitThatUsedAllItsTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -106,7 +108,7 @@ func TestCloseLeavesTheGroupAfterACommitThatUsedAllItsTime(t *testing.T) {
 	})
 }
 
-// The client's own request to leave uses the connection on which the commit has hung.
+// franz-go sends its LeaveGroup request on the same connection that the commit is blocking.
 func TestCloseLeavesTheGroupAfterAHangingCommit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

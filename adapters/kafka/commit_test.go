@@ -24,7 +24,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Whatever response a commit gets, the position arrives in the end, by both protocols.
+// The offset is eventually committed under both group protocols, no matter which error the first commits fail with.
 func TestCommitsThatFailAreMadeAgain(t *testing.T) {
 	t.Parallel()
 	protocols := map[string][]kgo.Opt{"classic": nil, "consumer": {kgo.ServerSideBalancer()}}
@@ -51,7 +51,8 @@ func TestCommitsThatFailAreMadeAgain(t *testing.T) {
 	}
 }
 
-// A broker that takes less metadata than usual gets the position all the same. kfake itself has no limit.
+// The offset is still committed if the broker's metadata limit is lower than the default. kfake has no such limit, so a
+// fault simulates it.
 func TestMetadataThatIsRejectedIsLeftOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -91,8 +92,8 @@ func TestMetadataThatIsRejectedIsLeftOut(t *testing.T) {
 	})
 }
 
-// A broker keeps what one commit says in one batch, which has a limit: full maps of 260 partitions are too much for
-// Apache Kafka.
+// A broker stores each commit request as a single batch of limited size. On Apache Kafka, 260 partitions with full
+// offset maps exceed that limit.
 func TestManyPartitionsAreCommittedInParts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -115,7 +116,7 @@ func TestManyPartitionsAreCommittedInParts(t *testing.T) {
 	})
 }
 
-// A map in the commit saves the next owner, which knows nothing, from what is done.
+// The offset map in the commit metadata lets the partition's next owner skip records that are already finished.
 func TestMapSavesDeliveries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -129,7 +130,7 @@ func TestMapSavesDeliveries(t *testing.T) {
 		w := x.start()
 		x.jobs(0, 1000)
 		x.await("the others are done", time.Minute, func() bool { return len(x.ran()) == 999 })
-		time.Sleep(2 * time.Second) // for a commit
+		time.Sleep(2 * time.Second) // Wait for a periodic commit.
 		w.kill()
 		x.mu.Lock()
 		x.events = nil
@@ -145,7 +146,8 @@ func TestMapSavesDeliveries(t *testing.T) {
 	})
 }
 
-// A periodic commit leaves out a small map. The last commit must add it, although nothing was done in between.
+// Periodic commits omit the offset map if it lists only a few records. The final commit must include it, even if no
+// record has finished since the previous commit.
 func TestTheLastCommitAddsTheMapThatWasLeftOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -161,7 +163,7 @@ func TestTheLastCommitAddsTheMapThatWasLeftOut(t *testing.T) {
 			source := x.kafka.source()
 			messages := takeAll(t, source)
 			var err error
-			for i := 0; i < len(messages); i += 2 { // The second record stays, and holds the offset back.
+			for i := 0; i < len(messages); i += 2 { // Leave the second record unacked to hold back the offset.
 				err = errors.Join(err, source.Ack(t.Context(), messages[i]))
 			}
 			time.Sleep(time.Minute)
@@ -175,7 +177,7 @@ func TestTheLastCommitAddsTheMapThatWasLeftOut(t *testing.T) {
 	})
 }
 
-// A compacted topic has gaps, and even a wide one behind an open record stops nothing.
+// Compaction leaves gaps in the offsets. Even a large gap after an unfinished record must not block the partition.
 func TestCompactedTopic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -215,7 +217,8 @@ func TestCompactedTopic(t *testing.T) {
 	})
 }
 
-// Positions that operators or the broker have moved: what is there is run, and nothing twice.
+// After an operator moves the committed offset or the broker deletes old records, every remaining record runs exactly
+// once.
 func TestPositionsThatMoved(t *testing.T) {
 	t.Parallel()
 	commit := func(x *team, offset int64) {
@@ -229,7 +232,7 @@ func TestPositionsThatMoved(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		move func(*team)
-		says string // the log
+		says string // expected log text, or "" if nothing should be logged
 	}{
 		"back":                 {func(x *team) { commit(x, 10) }, ""},
 		"beyond the log's end": {func(x *team) { commit(x, 1000) }, "moved back"},
@@ -266,8 +269,8 @@ func (x *team) expire(offset int64) {
 	}
 }
 
-// A topic is deleted and made anew under a worker that still has records of the old one to do. Brokers before Kafka 4.2
-// would take their position for one of the new topic.
+// The topic is deleted and recreated while a worker is still processing records from it. If the worker committed their
+// offsets, brokers before Kafka 4.2 would apply them to the new topic.
 func TestTopicMadeAnewKeepsNoOldPosition(t *testing.T) {
 	t.Parallel()
 	for name, version := range map[string]*kversion.Versions{"3.9": kversion.V3_9_0(), "latest": kversion.Stable()} {
@@ -297,8 +300,8 @@ func TestTopicMadeAnewKeepsNoOldPosition(t *testing.T) {
 	}
 }
 
-// Before Kafka 3.1 a fetch names a topic by its name, so that the worker reads on in the new one: what it does there
-// counts.
+// Before Kafka 3.1, fetches identify topics by name, so the worker simply continues with the recreated topic. Its
+// progress in the new topic must be committed.
 func TestTopicMadeAnewIsReadOnByOldBrokers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -316,7 +319,7 @@ func TestTopicMadeAnewIsReadOnByOldBrokers(t *testing.T) {
 		x.batch(0, 1, 200)
 		x.batch(1, 1, 200)
 		x.await("the new ones are done", time.Minute, both(200))
-		second := x.start() // partitions change their owner, and come back
+		second := x.start() // Move a partition to another worker and back.
 		time.Sleep(time.Minute)
 		second.stop()
 		x.batch(0, 2, 100)
@@ -325,7 +328,7 @@ func TestTopicMadeAnewIsReadOnByOldBrokers(t *testing.T) {
 	})
 }
 
-// A broker that does not speak of a topic for a while does not make it another one.
+// A topic must not be treated as recreated just because the broker refuses to describe it.
 func TestTopicThatTheBrokerIsSilentAboutIsStillThere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -339,7 +342,7 @@ func TestTopicThatTheBrokerIsSilentAboutIsStillThere(t *testing.T) {
 			if !ok || !asked.IncludeTopicAuthorizedOperations {
 				return nil, nil, false
 			}
-			resp := asked.ResponseKind().(*kmsg.MetadataResponse) //nolint:forcetypeassert // it is
+			resp := asked.ResponseKind().(*kmsg.MetadataResponse) //nolint:forcetypeassert // matches the request type
 			for _, topic := range asked.Topics {
 				one := kmsg.NewMetadataResponseTopic()
 				one.Topic, one.ErrorCode = topic.Topic, kerr.TopicAuthorizationFailed.Code

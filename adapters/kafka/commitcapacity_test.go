@@ -25,7 +25,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// limitMetadata is the broker's offset.metadata.max.bytes. A low one fills a commit with few records.
+// limitMetadata simulates the broker's offset.metadata.max.bytes setting. With a low limit, a few records are enough to
+// fill the commit metadata.
 func (x *team) limitMetadata(limit int) {
 	x.Fault(kfake.Fault{
 		Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1,
@@ -40,13 +41,14 @@ func (x *team) limitMetadata(limit int) {
 	})
 }
 
-// numberOf returns the number that jobs has given to a message of the first partition.
+// numberOf returns the sequence number in the body of a test job from partition 0.
 func numberOf(m *queue.Message) int {
 	n, _ := strconv.Atoi(strings.TrimPrefix(string(m.Body), "do p0-"))
 	return n
 }
 
-// settleAll settles each message as it arrives, until none comes. It keeps those without a disposition.
+// settleAll settles each message with the disposition that how returns, until no more messages arrive. A zero
+// disposition leaves the message unsettled.
 func settleAll(t *testing.T, s queue.Source, how func(m *queue.Message) queue.Disposition) {
 	t.Helper()
 	for {
@@ -90,7 +92,7 @@ func TestOpenRecordsDoNotStopTheirPartition(t *testing.T) {
 	}
 }
 
-// The store would give an exhausted operation new attempts, as after a redrive.
+// If an exhausted operation were redelivered, it would get a fresh set of attempts, just as it does after a redrive.
 func TestReplayRunsNoFinishedOrExhaustedOperationAgain(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -146,7 +148,8 @@ func TestOneDeadLetterIsCommittedBeforeACrash(t *testing.T) {
 	})
 }
 
-// A copied record follows each open one. A nack copies it to the Retry topic.
+// Each unfinished record is followed by one that is forwarded, either to the dead-letter topic or, by a nack, to the
+// Retry topic.
 func TestPartitionWaitsWhileItsCommitIsFullOfCopies(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -252,14 +255,15 @@ func TestReplayAfterTheWindowRunsNothing(t *testing.T) {
 		time.Sleep(time.Minute)
 		w.stop()
 		time.Sleep(49 * time.Hour)
-		x.store = newRegister() // The records have expired.
+		x.store = newRegister() // Simulate the expiry of the stored records.
 		x.start()
 		x.await("all are rejected as too old", time.Minute, func() bool { return len(x.dead()) == 10 })
 		x.once(9)
 	})
 }
 
-// wantNoDeadLetterAgain hands the partition over, and lets the next owner finish it.
+// wantNoDeadLetterAgain closes s, lets a new source finish the partition, and checks that none of the records in dead
+// is redelivered.
 func (x *team) wantNoDeadLetterAgain(t *testing.T, s *kafka.Source, dead map[int]bool) {
 	t.Helper()
 	closeAfterLongDrain(t, s)
@@ -301,7 +305,7 @@ func TestLateNeighborsPushNoDeadLetterOutOfTheCommit(t *testing.T) {
 				return queue.Acked
 			})
 			how := queue.Settlement{Disposition: late}
-			if late == queue.DeadLettered { // They fail permanently in their next delivery.
+			if late == queue.DeadLettered { // The held records are dead-lettered on their next delivery.
 				how.Disposition = queue.Nacked
 			}
 			for _, m := range held {

@@ -27,7 +27,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// What cannot work is rejected at the start, with what to do.
+// An unusable configuration is rejected at startup, with an error that explains how to fix it.
 func TestCheckRejectsWhatCannotWork(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -87,7 +87,7 @@ func TestCheckRejectsWhatCannotWork(t *testing.T) {
 	}
 }
 
-// The Retry topic is read and written.
+// The worker needs both READ and WRITE permission on the Retry topic.
 func TestOpenAsksForTheRightToWriteRetries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -116,7 +116,7 @@ func TestOpenAsksForTheRightToWriteRetries(t *testing.T) {
 	})
 }
 
-// Options that would break the source's promises are rejected by name.
+// Client options that would break the source's guarantees are rejected with an error that names the option.
 func TestOwnedOptionsAreRejected(t *testing.T) {
 	t.Parallel()
 	callback := func(context.Context, *kgo.Client, map[string][]int32) {}
@@ -178,7 +178,7 @@ type hook struct{}
 // OnClientClosed implements [kgo.HookClientClosed].
 func (hook) OnClientClosed(*kgo.Client) {}
 
-// The others are the user's.
+// Users may set any client option that the source does not depend on.
 func TestOptionsThatAreTaken(t *testing.T) {
 	t.Parallel()
 	s := kafka.Topic("t", kafka.Config{
@@ -191,7 +191,7 @@ func TestOptionsThatAreTaken(t *testing.T) {
 		},
 	})
 	ctx, cancel := context.WithCancel(t.Context())
-	cancel() // There is no broker to ask.
+	cancel() // There is no broker to connect to.
 	if err := s.Check(ctx); errors.Is(err, queue.ErrMisconfigured) {
 		t.Error(err)
 	}
@@ -208,7 +208,7 @@ func wantRejected(t *testing.T, name string, opts ...kgo.Opt) {
 	}
 }
 
-// What an operator has to fix while it runs is told with what to do.
+// If a problem that needs an operator occurs after startup, the error from Receive explains how to fix it.
 func TestReceiveSaysWhatToDo(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -258,7 +258,7 @@ func TestReceiveSaysWhatToDo(t *testing.T) {
 	}
 }
 
-// A broker that is started again, or together with the worker, is waited for. The log says what to look at.
+// The worker waits for a broker that is restarting or still starting up, and logs what to check in the meantime.
 func TestWorkerWaitsForTheBroker(t *testing.T) {
 	t.Parallel()
 	for name, cuts := range map[string]bool{"it refuses connections": false, "it cuts connections": true} {
@@ -324,7 +324,7 @@ func TestWrongSettingsAreReportedTogetherByEveryCall(t *testing.T) {
 	}
 }
 
-// withFault runs f in fake time, with a source whose broker has the fault.
+// withFault injects fault into a new broker and calls f, in fake time, with a source that uses that broker.
 func withFault(t *testing.T, fault kfake.Fault, f func(ctx context.Context, t *testing.T, src *kafka.Source)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -352,7 +352,7 @@ func TestCheckWaitsForTheSettingsOfANewTopic(t *testing.T) {
 	})
 }
 
-// A broker that is not ready yet must not look like a wrong configuration, because that would end the worker.
+// A broker that is not ready yet must not be reported as a configuration error, because the worker would exit.
 func TestCheckOfABrokerThatIsNotReady(t *testing.T) {
 	t.Parallel()
 	for _, key := range []kmsg.Key{kmsg.Metadata, kmsg.DescribeGroups, kmsg.DescribeConfigs} {
@@ -371,7 +371,7 @@ func TestCheckOfABrokerThatIsNotReady(t *testing.T) {
 	}
 }
 
-// Splitting an unset variable gives such a list.
+// Calling strings.Split on an unset environment variable yields a list with one empty address.
 func TestBlankBrokerIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -12,7 +12,8 @@ import (
 	"github.com/claimonce/claimonce/adapters/adaptertest"
 )
 
-// A worker that died keeps its partitions until its session is over: 45 s by default.
+// contractHarness runs the contract suite against kfake. VisibilityTimeout is one minute because a crashed worker keeps
+// its partitions until its session expires, which takes 45 seconds by default.
 func contractHarness() adaptertest.Harness {
 	return adaptertest.Harness{
 		New: func(ctx context.Context) (*adaptertest.Queue, error) {

@@ -23,7 +23,7 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// What can never be run goes to the dead letters, and the position moves on.
+// Records that can never be processed are dead-lettered, and the committed offset advances past them.
 // Reported elsewhere: an undecodable record blocked its partition forever.
 // https://github.com/spring-projects/spring-kafka/issues/1287
 func TestWhatCannotBeRunIsDeadLettered(t *testing.T) {
@@ -47,7 +47,7 @@ func TestWhatCannotBeRunIsDeadLettered(t *testing.T) {
 		differs.Headers = append(differs.Headers, kgo.RecordHeader{Key: keyHeader, Value: []byte("other")})
 		x.produce(job("c", "first", 0), job("c", "bad", 0), none, empty, null, twice, differs, job("c", "last", 0))
 		x.await("the position is at the end", time.Minute, func() bool { return x.committed()[0] == 8 })
-		x.once(3) // first, twice and last
+		x.once(3) // the jobs "first", "twice" and "last"
 		want := map[string]string{
 			"jobs/0/1": deadletter.Failed, "jobs/0/2": deadletter.MissingKey, "jobs/0/3": deadletter.MissingKey,
 			"jobs/0/4": deadletter.MissingKey, "jobs/0/6": deadletter.MalformedKey,
@@ -67,7 +67,8 @@ func TestWhatCannotBeRunIsDeadLettered(t *testing.T) {
 	})
 }
 
-// While dead letters cannot be written, nothing is lost, the position stays, and other keys go on.
+// While writes to the dead-letter topic fail, the offset is not committed, so the record is not lost. Records with
+// other keys are still processed.
 // Reported elsewhere: the offset was committed although the dead letter failed.
 // https://github.com/PostHog/posthog/pull/95200
 func TestDeadLettersThatFail(t *testing.T) {
@@ -115,7 +116,7 @@ func TestLargestRecordBecomesAStub(t *testing.T) {
 func TestNoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 	t.Parallel()
 	large := basetest.IncompressibleBytes(10_000)
-	position := append([]byte("jobs/"), large...) // A position in another topic would not be copied.
+	position := append([]byte("jobs/"), large...) // A source header for another topic would not be copied.
 	for name, r := range map[string]*kgo.Record{
 		"value":         {Value: large},
 		"zeros":         {Value: make([]byte, 200_000)},
@@ -153,7 +154,7 @@ func TestNoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 	}
 }
 
-// A stub that is moved back and dead-lettered again must not turn into a valid record with an empty value.
+// A stub that is redriven and dead-lettered again must not turn into a valid record with an empty value.
 func TestCopyOfARejectedRecordIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{deadletter.AttributeStub, deadletter.AttributeSentAt} {
@@ -173,7 +174,7 @@ func TestOwnHeadersIgnoreASCIICase(t *testing.T) {
 	r := &kgo.Record{Topic: "jobs", Timestamp: sent}
 	for _, gateway := range []func(string) string{strings.ToLower, strings.ToUpper} {
 		r = kafka.CopyOf(r, "g", "dead")
-		r.Topic, r.Timestamp = "jobs", sent.Add(time.Hour) // It is moved back.
+		r.Topic, r.Timestamp = "jobs", sent.Add(time.Hour) // Simulate a redrive.
 		for i, h := range r.Headers {
 			r.Headers[i].Key = gateway(h.Key)
 		}
@@ -187,7 +188,7 @@ func TestOwnHeadersIgnoreASCIICase(t *testing.T) {
 	}
 }
 
-// takeAll receives until nothing comes for a while.
+// takeAll receives messages until none has arrived for 20 seconds.
 func takeAll(t *testing.T, s queue.Source) (all []*queue.Message) {
 	t.Helper()
 	for {
@@ -205,8 +206,8 @@ func takeAll(t *testing.T, s queue.Source) (all []*queue.Message) {
 	}
 }
 
-// Dead letters that are sent back are as they were and as old as they were; those that are not come again the next
-// time, and nothing else does.
+// A redriven dead letter keeps its original content and send time. The next redrive receives only the dead letters that
+// were not redriven.
 func TestRedriveSendsBackWhatIsChosen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -271,7 +272,7 @@ func TestRedriveSendsBackWhatIsChosen(t *testing.T) {
 	})
 }
 
-// The source hides our headers from handlers. A program that reads dead letters must get them all the same.
+// The source hides the Claimonce-* headers from handlers, but deadletter.Read must still have access to them.
 func TestReadGetsTheWholeLetterFromTheSource(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -312,15 +313,15 @@ func TestReadGetsTheWholeLetterFromTheSource(t *testing.T) {
 	})
 }
 
-// FuzzDeadLetter: a record that was dead-lettered, moved back and dead-lettered again is what its producer sent, where
-// and when it did.
+// FuzzDeadLetter checks that a record keeps its original content, source position and timestamp when it is repeatedly
+// dead-lettered and redriven.
 func FuzzDeadLetter(f *testing.F) {
 	f.Add([]byte("key"), []byte(`{"amount":1}`), "Idempotency-Key", []byte("k-1"), int64(1_769_860_800_000), true)
 	f.Add([]byte{}, []byte(nil), "", []byte("\xff\x00"), int64(1), false)
 	f.Add([]byte("k"), []byte("v"), "Claimonce-Sent", []byte("soon"), int64(1_769_860_800_000), true)
 	f.Add([]byte("k"), []byte("v"), "claimonce-reason", []byte("x"), int64(253_402_300_799_999), true)
 	f.Fuzz(func(t *testing.T, key, value []byte, name string, header []byte, millis int64, twice bool) {
-		if millis <= 0 || millis > 253_402_300_799_999 { // beyond the year 9999 no layout goes
+		if millis <= 0 || millis > 253_402_300_799_999 { // The time layout cannot represent years after 9999.
 			t.Skip()
 		}
 		first := &kgo.Record{
@@ -330,7 +331,7 @@ func FuzzDeadLetter(f *testing.F) {
 		if twice {
 			first.Headers = append(first.Headers, first.Headers[0])
 		}
-		ours := strings.EqualFold(name[:min(len(name), 10)], "Claimonce-") // which producers must not use
+		ours := strings.EqualFold(name[:min(len(name), 10)], "Claimonce-") // Producers must not use this prefix.
 		r := first
 		for i := range 3 {
 			next := kafka.CopyOf(r, "workers", "dead")

@@ -10,14 +10,15 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Held is what the source counts as in its memory: nothing, when all is done or given up.
+// Held returns the number and total size of the buffered records. Both are zero once every record has been finished or
+// released.
 func (s *Source) Held() (records int, bytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.buffered.records, s.buffered.bytes
 }
 
-// MemberID is "" before it joined.
+// MemberID returns the source's group member ID, or "" if it has not joined the group yet.
 func (s *Source) MemberID() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -28,13 +29,14 @@ func (s *Source) MemberID() string {
 	return id
 }
 
-// CopyOf is a record as the source copies it to another topic, and ReadBack what it then takes for the original.
+// CopyOf returns the copy of r that the source would forward to topic.
 func CopyOf(r *kgo.Record, group, topic string) *kgo.Record {
 	s := &Source{cfg: Config{Group: group}}
 	from := &assignedPartition{topicPartition: topicPartition{r.Topic, r.Partition}}
 	return s.copyWithOriginHeaders(&recordDelivery{recordCopy: newRecordData(r), part: from}, topic)
 }
 
+// ReadBack returns the original headers, source position and send time that the source decodes from a forwarded record.
 func ReadBack(r *kgo.Record) (original []kgo.RecordHeader, source string, sent time.Time, fault error) {
 	c := newRecordData(r)
 	if c.forwarded == nil {
@@ -43,23 +45,24 @@ func ReadBack(r *kgo.Record) (original []kgo.RecordHeader, source string, sent t
 	return c.forwarded.original, c.forwarded.source, c.sentAt(), c.forwarded.decodeErr
 }
 
-// Ack is short for Settle.
+// Ack settles m as acked.
 func (s *Source) Ack(ctx context.Context, m *queue.Message) error {
 	_, err := s.Settle(ctx, m, queue.Settlement{Disposition: queue.Acked})
 	return err
 }
 
-// DeadLetter is short for Settle.
+// DeadLetter settles m as dead-lettered.
 func (s *Source) DeadLetter(ctx context.Context, m *queue.Message, d queue.Settlement) error {
 	d.Disposition = queue.DeadLettered
 	_, err := s.Settle(ctx, m, d)
 	return err
 }
 
-// Tune changes the source's timing. Zero keeps a value.
+// Tune overrides the source's drain timeout and stall threshold. Pass zero to keep the default.
 func (s *Source) Tune(drain, stallAfter time.Duration) {
 	s.drainTimeoutOverride, s.stallAfter = drain, cmp.Or(stallAfter, s.stallAfter)
 }
 
-// CredibleDue lets a test skip a wait of twelve hours, which takes many seconds even in fake time.
+// CredibleDue exposes clampDueTime so that a test can check the 12-hour cap without waiting for it, which takes many
+// seconds even in fake time.
 var CredibleDue = clampDueTime

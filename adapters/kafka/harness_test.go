@@ -32,14 +32,14 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// A site is a Kafka as tests reach it, real or not.
+// A site holds the settings for connecting to a real or fake Kafka cluster.
 type site struct {
 	brokers []string
 	dial    func(ctx context.Context, network, host string) (net.Conn, error)
-	options []kgo.Opt // of all clients
+	options []kgo.Opt // applied to every client
 }
 
-// A broker is kfake on a network in memory, so that it can run in fake time.
+// A broker is a kfake cluster on an in-memory network, which allows it to run in fake time.
 type broker struct {
 	*kfake.Cluster
 	site
@@ -72,7 +72,7 @@ func (b *broker) config() setup {
 	return setup{Topic: "work", Config: cfg}
 }
 
-// A cable is a network that can be cut: what a client does from then on reaches nobody.
+// A cable is a dialer that can simulate a network failure. Cut closes its connections and makes later dials fail.
 type cable struct {
 	dial func(ctx context.Context, network, host string) (net.Conn, error)
 
@@ -108,7 +108,7 @@ func (c *cable) Cut() {
 	}
 }
 
-// queue is a broker as the contract suite looks at it.
+// queue adapts the cluster for use by the contract test suite.
 func (b *site) queue(cfg setup) *adaptertest.Queue {
 	var mu sync.Mutex
 	cables := map[queue.Source]*cable{}
@@ -131,7 +131,7 @@ func (b *site) queue(cfg setup) *adaptertest.Queue {
 			mu.Lock()
 			defer mu.Unlock()
 			cables[s].Cut()
-			go func() { _ = s.Close(context.Background()) }() // for the goroutines
+			go func() { _ = s.Close(context.Background()) }() // Stop the source's goroutines.
 			return nil
 		},
 		Send: func(ctx context.Context, m queue.Message) (string, error) { return b.send(ctx, cfg.Topic, m) },
@@ -141,7 +141,8 @@ func (b *site) queue(cfg setup) *adaptertest.Queue {
 	}
 }
 
-// send has a client for each record: one that lived as long as the broker could not be closed after it.
+// send produces m to topic. It creates a client for each call, because a long-lived client could not be closed once the
+// broker had shut down.
 func (b *site) send(ctx context.Context, topic string, m queue.Message) (string, error) {
 	client, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(b.brokers...), kgo.ProducerBatchMaxBytes(8 << 20), kgo.UnknownTopicRetries(-1),
@@ -164,7 +165,7 @@ func (b *site) send(ctx context.Context, topic string, m queue.Message) (string,
 	return fmt.Sprintf("%s/%d/%d", r.Topic, r.Partition, r.Offset), nil
 }
 
-// read gives all records of a topic. The first response may be of some of its partitions only.
+// read returns all records in a topic. It polls repeatedly because a fetch may cover only some of the partitions.
 func (b *site) read(ctx context.Context, topic string) (all []*kgo.Record, err error) {
 	client, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(b.brokers...), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(100 * time.Millisecond),
@@ -217,7 +218,7 @@ func (b *site) deadLetters(ctx context.Context, topic string) (all []adaptertest
 	return all, err
 }
 
-// A setup describes a source, with the timing that only tests can change.
+// A setup holds a source's configuration, including timeouts that only tests can change.
 type setup struct {
 	kafka.Config
 
@@ -231,7 +232,7 @@ func (c setup) source() *kafka.Source {
 	return s
 }
 
-// checked returns a source that has passed its check.
+// checked creates a source and returns it if Check succeeds.
 func (c setup) checked(ctx context.Context) (*kafka.Source, error) {
 	s := c.source()
 	if err := s.Check(ctx); err != nil {
@@ -240,7 +241,7 @@ func (c setup) checked(ctx context.Context) (*kafka.Source, error) {
 	return s, nil
 }
 
-// A stall is the log line about a partition that stands still.
+// A stall is a parsed log entry that reports a stalled partition.
 type stall struct {
 	Msg       string `json:"msg"`
 	Topic     string `json:"topic"`
@@ -249,7 +250,7 @@ type stall struct {
 	Open      int    `json:"open"`
 }
 
-// onStall returns a logger that calls f for each stall.
+// onStall returns a logger that calls f whenever a stalled partition is reported.
 func onStall(f stallWriter) *slog.Logger { return slog.New(slog.NewJSONHandler(f, nil)) }
 
 type stallWriter func(stall)
@@ -263,7 +264,7 @@ func (w stallWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// register is the plainest store: adapters know none.
+// register is a minimal in-memory store, defined here because adapters do not depend on any store implementation.
 type register struct {
 	mu  sync.Mutex
 	all map[string]store.Record

@@ -31,7 +31,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// server is Apache Kafka, with an administrator.
+// server is a real Apache Kafka cluster and an admin client for it.
 type server struct {
 	site
 
@@ -56,7 +56,7 @@ func newServer(t *testing.T) *server {
 	return x
 }
 
-// protocols are the two in which a member can belong to a group, with a session of one to two seconds.
+// protocols returns the client options for each of the two consumer group protocols, with short timeouts.
 func protocols() map[string][]kgo.Opt {
 	return map[string][]kgo.Opt{
 		"classic": {
@@ -67,7 +67,8 @@ func protocols() map[string][]kgo.Opt {
 	}
 }
 
-// fresh is a group of its own on topics of its own. The session of the newer protocol is a setting of the group.
+// fresh creates new topics and returns a configuration that reads them with a new group. It also shortens the session
+// timeout on the broker, because the newer group protocol treats that as a group setting rather than a client option.
 func (s *server) fresh(t *testing.T, partitions int32, options []kgo.Opt) setup {
 	t.Helper()
 	id := rand.Text()
@@ -149,7 +150,8 @@ func serverTeam(t *testing.T, partitions int32, options []kgo.Opt) (*team, *serv
 	return teamOn(t, &broker{site: x.site}, x.fresh(t, partitions, options)), x
 }
 
-// The broker takes the largest map that the source writes: two thirds of 14,000 records, above one that is stuck.
+// A real broker accepts a large offset map: the first of 14,000 records is stuck, and two thirds of the rest are
+// finished.
 func TestServerTakesTheMap(t *testing.T) {
 	t.Parallel()
 	x, _ := serverTeam(t, 1, protocols()["classic"])
@@ -166,7 +168,8 @@ func TestServerTakesTheMap(t *testing.T) {
 		return ctx.Err()
 	}
 	x.start()
-	// Keys of one in three are behind the stuck one's, so that what is done has gaps all over.
+	// Every third record shares the stuck record's key and has to wait, which leaves gaps throughout the finished
+	// offsets.
 	all := make([]*kgo.Record, 14_000)
 	for i := range all {
 		key := "stuck"
@@ -194,7 +197,7 @@ func TestServerTakesTheMap(t *testing.T) {
 	x.once(14_000)
 }
 
-// What an aborted transaction wrote is not run, and the position passes it.
+// Records from an aborted transaction are not processed, and the committed offset advances past them.
 func TestServerAbortedRecordsAreNotRun(t *testing.T) {
 	t.Parallel()
 	x, _ := serverTeam(t, 1, protocols()["classic"])
@@ -227,8 +230,8 @@ func TestServerAbortedRecordsAreNotRun(t *testing.T) {
 	}
 }
 
-// A topic that was deleted and made anew has other records at the same offsets. The worker says so, and after a restart
-// it runs them all.
+// A recreated topic has different records at the same offsets. The worker reports that the topic was recreated, and
+// processes all of the new records after a restart.
 func TestServerTopicMadeAnew(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -252,7 +255,7 @@ func TestServerTopicMadeAnew(t *testing.T) {
 	x.once(52)
 }
 
-// Missing rights are named at the start, one after the other.
+// Check reports each missing permission in turn, as the test grants them one by one.
 func TestServerRights(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -280,7 +283,7 @@ func TestServerRights(t *testing.T) {
 		{"READ on the group " + cfg.Group, func() { grant(group, kadm.OpRead) }},
 	} {
 		var err error
-		for range 50 { // rights need a moment
+		for range 50 { // ACL changes take a moment to propagate.
 			var src *kafka.Source
 			if src, err = cfg.checked(t.Context()); err == nil {
 				_ = src.Close(t.Context())
@@ -307,7 +310,7 @@ func TestServerRights(t *testing.T) {
 	_ = src.Close(t.Context())
 }
 
-// node runs the script that started the brokers.
+// node runs kafka.sh, the script that manages the test brokers, with the given arguments.
 func node(t *testing.T, args ...string) {
 	t.Helper()
 	script, err := filepath.Abs(filepath.Join("..", "..", "tests", "tools", "kafka", "kafka.sh"))
@@ -323,7 +326,8 @@ func node(t *testing.T, args ...string) {
 	}
 }
 
-// A broker dies and comes back while handlers run. Not parallel: all tests have the same brokers.
+// A broker is killed and restarted while handlers are running. This test is not parallel because all tests share the
+// same brokers.
 //
 //nolint:paralleltest // see above
 func TestServerDiesAndComesBack(t *testing.T) {
@@ -352,8 +356,8 @@ func TestServerDiesAndComesBack(t *testing.T) {
 	}
 }
 
-// During the deploy, the group's members subscribe to different topics. A record of the new topic goes through the
-// Retry topic to the dead letters, and from there back to its own topic.
+// During the deploy, the group's members subscribe to different topics. A record from the new topic passes through the
+// Retry topic, is dead-lettered, and is then redriven to its original topic.
 func TestServerAddsATopicInARollingDeploy(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -363,7 +367,7 @@ func TestServerAddsATopicInARollingDeploy(t *testing.T) {
 			x, server := serverTeam(t, 2, options)
 			more := "more-" + x.kafka.Topic
 			newTopics(t, server.admin, more, 2, nil)
-			topics := make(chan string, 10) // of each attempt of the job "slow"
+			topics := make(chan string, 10) // receives m.Topic on each attempt of the job "slow"
 			x.handle = func(_ context.Context, op *dedupe.Operation, m *queue.Message) error {
 				if op.Key().ID != "slow" {
 					return nil
@@ -394,7 +398,7 @@ func TestServerAddsATopicInARollingDeploy(t *testing.T) {
 	}
 }
 
-// redriveOnlyTo sends the only dead letter back, after the first topic has been rejected.
+// redriveOnlyTo checks that the single dead letter can be redriven to topic, but not to the worker's primary topic.
 func (x *team) redriveOnlyTo(topic string) {
 	x.t.Helper()
 	ctx, cancel := context.WithTimeout(x.t.Context(), time.Minute)
@@ -415,7 +419,8 @@ func (x *team) redriveOnlyTo(topic string) {
 	}
 }
 
-// A broker with default settings accepts both kinds of batch.
+// A broker with default settings accepts two kinds of batch that the source cannot read: one that is too large when
+// decompressed, and one whose zstd window is too large.
 func TestServerUnreadableBatchBecomesAStub(t *testing.T) {
 	basetest.SkipIfShort(t)
 	x, _ := serverTeam(t, 1, nil)
@@ -424,7 +429,7 @@ func TestServerUnreadableBatchBecomesAStub(t *testing.T) {
 	x.passesUnreadable(1000, kgo.WithCompressor(wideWindow{}))
 }
 
-// wideWindow writes a valid zstd frame (RFC 8878) that asks for a window of 128 MiB, as level 22 does.
+// wideWindow writes a valid zstd frame (RFC 8878) that requires a 128 MiB window, as compression level 22 does.
 type wideWindow struct{}
 
 // Compress implements [kgo.Compressor] with one run-length block for each run of equal bytes.

@@ -40,7 +40,8 @@ func (x *team) beginTransaction(name string, n int) (end func(kgo.TransactionEnd
 	}
 }
 
-// wantNoLagAroundTransactions runs on any broker.
+// wantNoLagAroundTransactions checks that committed, open and aborted transactions leave no lag. It works with both
+// real and fake brokers.
 func (x *team) wantNoLagAroundTransactions(level kgo.IsolationLevel) {
 	x.t.Helper()
 	x.kafka.Retry = ""
@@ -59,7 +60,7 @@ func (x *team) wantNoLagAroundTransactions(level kgo.IsolationLevel) {
 	x.beginTransaction("committed", 3)(kgo.TryCommit)
 	wantIdleAt("committed", 4)
 	end := x.beginTransaction("aborted", 10)
-	<-time.After(12 * time.Second) // The source asks for the end offsets.
+	<-time.After(12 * time.Second) // Wait for the source to refresh the end offsets.
 	wantIdleAt("open", readable)
 	end(kgo.TryAbort)
 	wantIdleAt("aborted", 15)

@@ -20,8 +20,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// No restart fixes a broker, and none is needed by a worker that rightly waits: whatever of these lasts for half an
-// hour, liveness checks are content.
+// Restarting a worker does not help if the broker is failing or the worker is legitimately waiting. The liveness check
+// must therefore keep passing, even if one of these conditions lasts half an hour.
 func TestLiveWhateverTheBrokerDoes(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -62,8 +62,8 @@ func TestLiveWhateverTheBrokerDoes(t *testing.T) {
 	}
 }
 
-// A partition that cannot be read makes a worker unready for as long as that lasts, although the broker goes on
-// responding for the others.
+// A worker stays unready for as long as one of its partitions is unreadable, even though fetches from the others
+// succeed.
 func TestUnreadablePartitionStaysInHealth(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -84,9 +84,9 @@ func TestUnreadablePartitionStaysInHealth(t *testing.T) {
 	})
 }
 
-// Where the machine's clock is set back, the last response must not seem older than what came before: an idle worker
-// would look as if it stood still, and be killed for it. Times without a monotonic reading are compared by the wall
-// clock.
+// LastPoll must include a monotonic clock reading, because times without one are compared by the wall clock. If the
+// system clock were then set back, the latest poll would appear older than earlier ones, and an idle worker would be
+// considered stalled and be killed.
 func TestLastPollOutlivesTheWallClock(t *testing.T) {
 	t.Parallel()
 	b, err := newBroker(t.Context())
@@ -109,7 +109,7 @@ func TestLastPollOutlivesTheWallClock(t *testing.T) {
 	}
 }
 
-// A new process would meet the same batch, and each restart would interrupt the other partitions.
+// A restarted worker would hit the same corrupt batch, and each restart would interrupt the other partitions.
 func TestBatchThatWaitsForItsStubLeavesTheWorkerLive(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -179,7 +179,7 @@ func TestThrottledLoginIsNoMisconfiguration(t *testing.T) {
 	})
 }
 
-// The lag of a partition is known although its records are fetched long before they are run.
+// A partition's lag stays up to date even if its records are fetched long before they are processed.
 func TestLagOfASlowWorker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -198,7 +198,7 @@ func TestLagOfASlowWorker(t *testing.T) {
 	})
 }
 
-// mute makes the broker read requests and never respond, until the end of the test.
+// mute makes the broker accept requests of the given types but never respond, for the rest of the test.
 func (b *broker) mute(keys ...kmsg.Key) {
 	for _, key := range keys {
 		b.ControlKey(int16(key), func(kmsg.Request) (kmsg.Response, error, bool) {
@@ -208,8 +208,8 @@ func (b *broker) mute(keys ...kmsg.Key) {
 	}
 }
 
-// A broker that takes requests and never responds holds up neither the other keys, nor a worker that is to end; what it
-// had not done is done by the next.
+// A broker that accepts requests but never responds must not block records with other keys or prevent the worker from
+// shutting down.
 func TestMuteBrokerHoldsUpNothing(t *testing.T) {
 	t.Parallel()
 	for name, keys := range map[string][]kmsg.Key{
@@ -244,7 +244,7 @@ func TestMuteBrokerHoldsUpNothing(t *testing.T) {
 	}
 }
 
-// The drain has used most of the stop's time, so the last commit must not wait for as long as it usually may.
+// Draining uses up most of the shutdown timeout, so the final commit must give up sooner than usual.
 func TestStopEndsWellAfterALongDrainBesideAMuteBroker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -268,7 +268,7 @@ func TestStopEndsWellAfterALongDrainBesideAMuteBroker(t *testing.T) {
 	})
 }
 
-// A position that stands still is told of, again after as long, and no longer when it moves.
+// A stalled partition is logged at regular intervals until its offset advances.
 func TestPositionThatStandsStill(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -288,7 +288,7 @@ func TestPositionThatStandsStill(t *testing.T) {
 		time.Sleep(10*time.Minute + 5*time.Second)
 		close(free)
 		time.Sleep(11 * time.Minute)
-		w.stop() // it tells no more
+		w.stop() // Stop the worker so that nothing more is logged.
 		if len(told) != 2 || told[0].Topic != "jobs" || told[0].Partition != 1 ||
 			told[0].Position != 3 || told[0].Open != 1 {
 			t.Errorf("got %+v, want to be told twice of partition 1 at 3", told)
@@ -296,7 +296,7 @@ func TestPositionThatStandsStill(t *testing.T) {
 	})
 }
 
-// Topics for dead letters are deleted and made anew too.
+// Dead-lettering keeps working after the dead-letter topic is deleted and recreated.
 func TestDeadLetterTopicMadeAnew(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -316,8 +316,8 @@ func TestDeadLetterTopicMadeAnew(t *testing.T) {
 	})
 }
 
-// A consumer that waits after a failed Receive is not paused: what stands still is told of although another partition
-// cannot be read.
+// A consumer that is backing off after a failed Receive does not count as paused, so a stalled partition is still
+// logged while another partition is unreadable.
 func TestPositionThatStandsStillBesideAFault(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -336,7 +336,7 @@ func TestPositionThatStandsStillBesideAFault(t *testing.T) {
 			Err: kerr.TopicAuthorizationFailed, Count: -1,
 		})
 		time.Sleep(31 * time.Minute)
-		w.stop() // it tells no more
+		w.stop() // Stop the worker so that nothing more is logged.
 		if told < 5 {
 			t.Errorf("told %d times in half an hour, want each 5 minutes", told)
 		}

@@ -23,8 +23,8 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// How long messages can come back is asked of the consumed topics alone: claimonce doctor knows it where the dead
-// letters' topic is what is wrong.
+// MaxRedeliveryAge queries only the consumed topics, so that claimonce doctor can report it even if the dead-letter
+// topic is misconfigured.
 func TestRetentionIsKnownWithoutADeadLetterTopic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -116,7 +116,7 @@ func TestOldTimestampOfANewRecordIsExplained(t *testing.T) {
 	})
 }
 
-// retain sets the retention of the team's topic.
+// retain sets the retention period of the topic that the workers consume.
 func (x *team) retain(d time.Duration) {
 	x.t.Helper()
 	x.ask(func(admin *kadm.Client) {
@@ -127,7 +127,7 @@ func (x *team) retain(d time.Duration) {
 	})
 }
 
-// A group whose positions are gone reads all again, and runs nothing again.
+// A group that has lost its committed offsets rereads the whole topic but does not run any operation twice.
 // Reported elsewhere: the group's offsets expired, and the whole topic was read again.
 // https://github.com/dpkp/kafka-python/issues/612
 func TestForgottenPositionsRunNothingAgain(t *testing.T) {
@@ -152,13 +152,13 @@ func TestForgottenPositionsRunNothingAgain(t *testing.T) {
 	})
 }
 
-// A window shorter than the topic keeps its records is rejected at the start.
+// A dedupe window shorter than the topic's retention is rejected at startup.
 func TestWindowMustOutliveTheTopic(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		topic  map[string]string
 		window time.Duration
-		says   string // "": it starts
+		says   string // expected error text, or "" if the worker should start
 	}{
 		"longer":  {map[string]string{"retention.ms": "3600000"}, 2 * time.Hour, ""},
 		"default": {map[string]string{"retention.ms": "864000000"}, 0, ""}, // ten days

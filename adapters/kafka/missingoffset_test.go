@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-// rejectOffsets makes the broker reject committed offsets: those of the partitions, or else all.
+// rejectOffsets makes OffsetFetch requests fail for the given partitions, or for all partitions if none are given.
 func (x *team) rejectOffsets(partitions ...int32) (end func()) {
 	return x.Fault(kfake.Fault{
 		Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: "jobs", Partitions: partitions,

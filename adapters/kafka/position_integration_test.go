@@ -27,15 +27,15 @@ func TestServerTransactionsLeaveNoLag(t *testing.T) {
 	}
 }
 
-// A partition's next owner fetches everything from the oldest open record on, before it sees new work.
-// The test logs how long that takes.
+// A partition's new owner has to refetch everything from the oldest unfinished record onward before it reaches new
+// records. The test logs how long that takes.
 //
-//nolint:paralleltest // Its load would end the short sessions of the other tests.
+//nolint:paralleltest // The load would make the other tests' short sessions time out.
 func TestServerRebalanceBehindAMillionFinishedRecords(t *testing.T) {
 	basetest.SkipIfShort(t)
 	const size, atOnce = 1 << 10, 10_000
 	finished := 1_000_000
-	if basetest.Race { // Times mean nothing under the race detector, so only check what is delivered.
+	if basetest.Race { // Timings are meaningless under the race detector, so only check the deliveries.
 		finished /= 10
 	}
 	x, _ := serverTeam(t, 1, nil)

@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// What is done behind a record that is not must not be committed past it.
+// The committed offset must not advance past an unfinished record, even if later records are finished.
 // Reported elsewhere: a commit skipped an unfinished record, and a crash lost it.
 // https://github.com/segmentio/kafka-go/issues/202
 func TestPositionStopsAtWhatIsNotDone(t *testing.T) {
@@ -52,8 +52,8 @@ func TestPositionStopsAtWhatIsNotDone(t *testing.T) {
 	})
 }
 
-// A rebalance while a handler runs for longer than it waits. What was buffered starts once, at its
-// new owner; what runs goes on, and its copy waits for it.
+// A handler is still running when a rebalance stops waiting for it. The buffered records run once, on the partition's
+// new owner. The running handler is allowed to finish, and the duplicate delivered to the new owner waits for it.
 // Reported elsewhere: a worker kept processing its buffer after losing the partition.
 // https://github.com/knative-extensions/eventing-kafka/issues/629
 func TestRebalanceWhileHandlersRun(t *testing.T) {
@@ -87,9 +87,9 @@ func TestRebalanceWhileHandlersRun(t *testing.T) {
 	})
 }
 
-// A chaos test: members join, stop and die under load, partitions move all the time, brokers respond with errors,
-// handlers fail, and there is little room. Each operation takes effect once, the position of a partition never goes
-// back, and in the end nothing is left.
+// Members join, shut down and crash under load, so partitions move constantly. Meanwhile brokers return errors,
+// handlers fail, and buffers may be small. Each operation must take effect exactly once, committed offsets must never
+// move backward, and every record must eventually be finished.
 func TestRebalanceChaos(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) { runChaos(t, basetest.FirstSeed(t), nil) })
@@ -157,7 +157,7 @@ func runChaos(t *testing.T, seed uint64, options []kgo.Opt) {
 	time.Sleep(time.Minute)
 	x.bury()
 	x.await("all are done", time.Hour, func() bool {
-		if len(x.ran()) < partitions*batches*each { // some wait in the Retry topic
+		if len(x.ran()) < partitions*batches*each { // Some records may still be in the Retry topic.
 			return false
 		}
 		c := x.committed()
@@ -174,8 +174,8 @@ func runChaos(t *testing.T, seed uint64, options []kgo.Opt) {
 	}
 }
 
-// bury tells kfake who is dead: it never forgets a member that died after it had joined and before it asked for its
-// part, as Kafka does when its session ends.
+// bury removes crashed members from the group. Kafka does so when their sessions expire, but kfake never removes a
+// member that crashed between joining the group and requesting its assignment.
 func (x *team) bury() {
 	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(x.brokers...)}, x.options...)...)
 	if err != nil {

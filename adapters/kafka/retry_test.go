@@ -21,8 +21,8 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// What is to come again much later goes to the Retry topic: its key goes on at once, and it comes when it is due, also
-// to another worker, and once.
+// A record with a long retry delay moves to the Retry topic, which immediately unblocks its key. It runs once when it
+// is due, even if another worker has taken over by then.
 func TestRetryTopic(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -66,7 +66,7 @@ func TestRetryTopic(t *testing.T) {
 	}
 }
 
-// Groups can share a Retry topic, and a dead letter from there names where the record was first.
+// Groups can share a Retry topic, and a record that is dead-lettered from there still reports its original position.
 func TestRetryTopicKnowsWhoseAndWhence(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -104,7 +104,7 @@ func TestRetryTopicKnowsWhoseAndWhence(t *testing.T) {
 	})
 }
 
-// Without its first id, a redriven record would run as a new operation after its wait.
+// If a redriven record lost its original message ID in the Retry topic, its retry would run as a new operation.
 func TestRetryTopicKeepsTheIdentityOfARedrivenRecord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -128,7 +128,7 @@ func TestRetryTopicKeepsTheIdentityOfARedrivenRecord(t *testing.T) {
 	})
 }
 
-// What waits in the Retry topic for its time is no partition that stands still; what has its time and is not done is.
+// A partition of the Retry topic can count as stalled only after its unfinished record has become due.
 func TestRetryTopicStandsStillWhenItIsDue(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -158,7 +158,8 @@ func TestRetryTopicStandsStillWhenItIsDue(t *testing.T) {
 	})
 }
 
-// What an operator copies there by hand, with some of the headers, is run and not passed over as another group's.
+// A record that an operator manually copies to the Retry topic may lack the group header. It must be processed rather
+// than skipped as belonging to another group.
 func TestRetryTopicTakesWhatNamesNoGroup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -169,14 +170,14 @@ func TestRetryTopicTakesWhatNamesNoGroup(t *testing.T) {
 		r.Headers = append(r.Headers, kgo.RecordHeader{
 			Key: deadletter.AttributeSentAt, Value: []byte("2000-01-01T00:00:00.000Z"),
 		})
-		x.kafka.Topic = "jobs" // where it is sent to
+		x.kafka.Topic = "jobs" // Produce directly to the Retry topic.
 		x.produce(r)
 		x.await("it is done", time.Minute, func() bool { return x.committed()[0] == 1 })
 		x.once(1)
 	})
 }
 
-// However much waits in the Retry topic, the others go on.
+// New records are still processed, no matter how many are waiting in the Retry topic.
 func TestRetryTopicThatIsFull(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -211,7 +212,8 @@ func TestRetryTopicThatIsFull(t *testing.T) {
 	})
 }
 
-// A stop requeues a parked message with the rest of its Retry-After, which is long enough for the retry topic.
+// Shutdown requeues a parked message with its remaining Retry-After delay. A delay this long would normally send the
+// message to the Retry topic.
 func TestStopMovesNoWaitingMessageToTheRetryTopic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -286,7 +288,8 @@ func TestRecordFromTheFutureDoesNotWaitForADeployForEver(t *testing.T) {
 	})
 }
 
-// Each unknown record waits until it is 30 minutes old. So the waits of one key's records do not add up.
+// A record with an unknown operation waits until it is 30 minutes old, so the delays of records that share a key
+// overlap rather than add up.
 func TestUnknownTypesHoldTheirKeyForHalfAnHourInAll(t *testing.T) {
 	t.Parallel()
 	const unknown = 3
@@ -363,7 +366,8 @@ func TestDelaySurvivesItsWorker(t *testing.T) {
 	}
 }
 
-// One response has a Unix time in Retry-After, where seconds belong. The commit carries the delay to the next worker.
+// A provider mistakenly sends a Unix timestamp in Retry-After instead of a number of seconds. The delay is capped at 12
+// hours and passed to the next worker in the commit metadata.
 func TestRetryAfterOfYearsBlocksAKeyForTwelveHours(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -392,7 +396,7 @@ func TestForgedDueTimeHidesNoRecord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
-		x.kafka.Topic = "retry" // The producer writes to the Retry topic itself.
+		x.kafka.Topic = "retry" // Produce directly to the Retry topic.
 		dueIn := map[string]time.Duration{"forged": 13 * time.Hour, "fast-clock": 12*time.Hour + 4*time.Minute}
 		for id, in := range dueIn {
 			r := job(id, id, 0)

@@ -11,8 +11,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// truncate elects a leader that says that its predecessor's records end at offset.
-// The records from there on stand for their replacements.
+// truncate simulates log truncation by electing a new leader, which reports that the previous leader's log ends at
+// offset. The existing records from that offset onward play the role of the new leader's records.
 func (x *team) truncate(offset int64) {
 	x.ControlKey(int16(kmsg.OffsetForLeaderEpoch), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		resp := r.ResponseKind().(*kmsg.OffsetForLeaderEpochResponse)
@@ -24,7 +24,8 @@ func (x *team) truncate(offset int64) {
 	x.ShufflePartitionLeaders()
 }
 
-// wantDeliveries acks each message that how does not name.
+// wantDeliveries checks that s delivers exactly the records in want. It settles each with its disposition in how, or
+// acks it if there is none.
 func wantDeliveries(t *testing.T, s queue.Source, how map[int]queue.Disposition, want ...int) {
 	t.Helper()
 	var got []int

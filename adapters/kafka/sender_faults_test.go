@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// reject makes the broker reject what is produced to a topic if it contains a text.
+// reject makes produce requests to topic fail with err if their records contain text.
 func (o *office) reject(topic, text string, err *kerr.Error) *kfake.FaultHandle {
 	return o.Fault(kfake.Fault{
 		Keys: []kmsg.Key{kmsg.Produce}, Topic: topic, Err: err, Count: -1,
@@ -48,7 +48,7 @@ func TestSenderKeepsOrderOfAGroup(t *testing.T) {
 			t.Errorf("got %v of what was rejected, want ErrMisconfigured", err)
 		}
 		fault.Remove()
-		x.wantSent("a", "body 0") // and nothing behind what was rejected
+		x.wantSent("a", "body 0") // Nothing after the rejected message was sent.
 		x.wantSent("b", "body 2", "body 4")
 		if err := x.Send(t.Context(), all); err != nil {
 			t.Fatal(err)
@@ -80,7 +80,7 @@ func TestSenderSaysWhatToDo(t *testing.T) {
 	}
 }
 
-// Whatever one topic's trouble is, the others have their messages.
+// A failure on one topic must not prevent messages from being sent to other topics.
 func TestSenderKeepsNoOtherTopicBack(t *testing.T) {
 	t.Parallel()
 	for name, prepare := range map[string]func(x *office){
@@ -102,7 +102,7 @@ func TestSenderKeepsNoOtherTopicBack(t *testing.T) {
 	}
 }
 
-// mute makes the broker read requests of a kind and never respond. It returns how to end that.
+// mute makes the broker accept requests of the given type but never respond, until end is called.
 func (o *office) mute(key kmsg.Key) (end func()) {
 	var ended atomic.Bool
 	o.ControlKey(int16(key), func(kmsg.Request) (kmsg.Response, error, bool) {
@@ -124,7 +124,7 @@ func TestSenderEndsWithItsContext(t *testing.T) {
 				}
 				x.mute(key)
 				if known && key != kmsg.Produce {
-					return // not asked again
+					return // The client does not repeat this request after a successful send.
 				}
 				for _, limit := range []time.Duration{2 * time.Second, time.Hour} {
 					ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -144,7 +144,7 @@ func TestSenderEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// What the client would still send by itself could come behind what was sent after it.
+// If the client kept retrying a message after Send had given up on it, that message could arrive after later ones.
 func TestSenderSendsNothingThatItGaveUp(t *testing.T) {
 	t.Parallel()
 	inOffice(t, func(t *testing.T, x *office) {
@@ -163,7 +163,8 @@ func TestSenderSendsNothingThatItGaveUp(t *testing.T) {
 	})
 }
 
-// The client fails all that wait for one partition when the context of one ends. The others are sent all the same.
+// When one record's context expires, franz-go fails every record buffered for that partition. The sender must still
+// deliver the others.
 func TestSenderOutlivesAnothersContext(t *testing.T) {
 	t.Parallel()
 	inOffice(t, func(t *testing.T, x *office) {
@@ -188,7 +189,7 @@ func TestSenderOutlivesAnothersContext(t *testing.T) {
 	})
 }
 
-// A batch is rejected for one of its messages, of which the other operations know nothing.
+// When the broker rejects a batch because of one message, unrelated messages in the same batch must still be sent.
 func TestSenderTellsARejectedMessageFromItsCompany(t *testing.T) {
 	t.Parallel()
 	inOffice(t, func(t *testing.T, x *office) {
@@ -196,7 +197,7 @@ func TestSenderTellsARejectedMessageFromItsCompany(t *testing.T) {
 		if err := x.CreateTopic("small", 1, map[string]string{"max.message.bytes": limit}); err != nil {
 			t.Fatal(err)
 		}
-		// So that the next ones wait for it together.
+		// Fail the first request so that the following messages queue up and are batched together.
 		x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: "small", Err: kerr.NotEnoughReplicas})
 		results := make([]chan error, 4)
 		for n := range results {
@@ -281,7 +282,7 @@ func TestSenderTellsOfAWrongPassword(t *testing.T) {
 	}, kfake.EnableSASL(), kfake.Superuser("PLAIN", "me", "right"))
 }
 
-// A topic that was deleted and made anew is another one to Kafka.
+// Kafka treats a recreated topic as a different topic, even though it has the same name.
 func TestSenderFindsATopicThatWasMadeAnew(t *testing.T) {
 	t.Parallel()
 	inOffice(t, func(t *testing.T, x *office) {
@@ -296,7 +297,8 @@ func TestSenderFindsATopicThatWasMadeAnew(t *testing.T) {
 	})
 }
 
-// The client makes only a few quick lookups in a row. The slower ones that follow must also end before Send does.
+// franz-go slows down its metadata lookups after the first few. Even the slower lookups must finish before Send times
+// out.
 func TestSenderNamesAMissingTopicEveryTime(t *testing.T) {
 	t.Parallel()
 	inOffice(t, func(t *testing.T, x *office) {

@@ -313,7 +313,7 @@ func TestUnreadableTimeIsNotReplaced(t *testing.T) {
 		"other text": value("String", "31.01.2020 12:00"),
 		"binary":     value("Binary", "2020-01-31T12:00:00Z"),
 	} {
-		for _, attributes := range []int{1, 9} { // with and without room for separate claimonce attributes
+		for _, attributes := range []int{1, 9} { // With 9, the message is at the limit of ten attributes.
 			t.Run(fmt.Sprint(name, ", other attributes: ", attributes), func(t *testing.T) {
 				inBubble(t, func(t *testing.T, h *harness) {
 					s := h.open(adapter.Config{})

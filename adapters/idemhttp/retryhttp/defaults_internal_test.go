@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// tests/compat checks the defaults of the other packages. It cannot see these, which are filled in for each request.
+// tests/compat checks the defaults of the other packages, but it cannot see Transport's because they are applied per
+// request.
 func TestDocumentedTransportDefaultsAreApplied(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../../docs/configuration.md")

@@ -22,13 +22,13 @@ import (
 
 const payment = `{"cents":100}`
 
-// A script is a server that gives its responses in order, and repeats the last one.
-// A response is "reset", "hang", or a status followed by parts: "|Header: value", "|{body}" or "|cut".
+// A script is a fake server that returns its responses in order and then keeps repeating the last one. Each response is
+// "reset", "hang", or a status code followed by any of "|Header: value", "|{body}" and "|cut" (a truncated body).
 type script struct {
 	t         *testing.T
 	responses []string
-	times     []time.Time // of the attempts
-	open      int         // bodies that were not closed
+	times     []time.Time // when each attempt was made
+	open      int         // number of response bodies not yet closed
 }
 
 func newScript(t *testing.T, responses string) *script {
@@ -88,7 +88,7 @@ func (s *script) post(ctx context.Context, transport retryhttp.Transport) outcom
 }
 
 type outcome struct {
-	status int // or unknown
+	status int // HTTP status code, or unknown if the error is ErrUnknown
 	body   string
 	err    error
 }
@@ -115,7 +115,7 @@ const (
 )
 
 var table = map[string]struct{ attempts, status int }{
-	// The guide's table.
+	// Cases from the table in the guide.
 	"201":                         {1, 201},
 	"reset > hang > 201":          {3, 201},
 	"408 > 425 > 429 > 201":       {4, 201},
@@ -126,7 +126,7 @@ var table = map[string]struct{ attempts, status int }{
 	"403":                         {1, 403},
 	"404":                         {1, 404},
 
-	// A 409 may be about the key, or the application's own.
+	// A 409 can be either an idempotency key conflict or an application error.
 	`409|{"code":"request_in_progress"} > 201`:              {2, 201},
 	`409|{"code":"outcome_pending"}`:                        {6, unknown},
 	`409|{"error":{"code":"idempotency_key_in_use"}} > 201`: {2, 201},
@@ -135,7 +135,7 @@ var table = map[string]struct{ attempts, status int }{
 	"hang > 409 > 201":                                      {3, 201},
 	"hang > 409" + replayed:                                 {2, 409},
 
-	// Only a response about the operation resolves an unknown outcome.
+	// Once the outcome is unknown, only a response that reports the operation's result can resolve it.
 	"reset":                            {6, unknown},
 	"500":                              {6, unknown},
 	"524":                              {1, unknown},
@@ -153,7 +153,8 @@ var table = map[string]struct{ attempts, status int }{
 	"500" + replayed:                   {1, unknown},
 	`410|{"code":"older_than_window"}`: {1, unknown},
 
-	// A gateway may have sent a 4xx, or the earlier attempt may have caused it. A replay tells.
+	// A 4xx on a retry may come from a gateway or be caused by the earlier attempt, so only a replayed one is
+	// conclusive.
 	"reset > 423|Retry-After: 2":  {6, unknown},
 	"423|Retry-After: 2 > 201":    {2, 201},
 	"423":                         {1, 423},
@@ -163,7 +164,7 @@ var table = map[string]struct{ attempts, status int }{
 	`409|{"code":"outcome_pending"}` + replayed:  {1, unknown},
 	"410|Idempotency-Problem: older_than_window": {1, unknown},
 
-	// The server's advice.
+	// Explicit retry hints from the server.
 	"500|Stripe-Should-Retry: false":        {1, unknown},
 	"429|X-Should-Retry: false":             {1, 429},
 	"201|X-Should-Retry: true":              {1, 201},
@@ -178,7 +179,7 @@ var table = map[string]struct{ attempts, status int }{
 	"307|Location: /v2 > 201":        {2, 201},
 	"hang > 307|Location: /v2 > 401": {2, unknown},
 
-	// Only the first scheme and host may get the key, and the credentials that Base adds.
+	// The key, and any credentials that Base adds, must be sent only to the original scheme and host.
 	"307|Location: http://SHOP.test/v2 > 201": {2, 201},
 	"307|Location: http://other.test > 200":   {1, unknown},
 	"308|Location: http://shop.test:81 > 200": {1, unknown},
@@ -216,7 +217,7 @@ func TestRetryAfter(t *testing.T) {
 	}
 }
 
-// The odds that 500 fair pauses miss a quarter of their range are below 1e-60.
+// The probability that 500 uniformly distributed delays all miss one quarter of their range is below 1e-60.
 func TestFullJitterGrowsOnTopOfRetryAfter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -277,12 +278,13 @@ func TestWrongSettingsSendNothing(t *testing.T) {
 	}
 }
 
-// patient returns a transport whose attempts do not depend on the machine's speed.
+// patient returns a transport whose attempt timeout is long enough that a slow machine cannot cause extra retries.
 func patient(base http.RoundTripper) *retryhttp.Transport {
 	return &retryhttp.Transport{Base: base, MaxAttempts: 3, AttemptTimeout: time.Hour, Backoff: time.Millisecond}
 }
 
-// The first attempt reuses a connection. If such a connection dies, net/http may repeat a request by itself.
+// The first attempt deliberately reuses a connection, because net/http may retry a request on its own when a reused
+// connection fails.
 func TestOnlyRequestsWithAKeyAreRepeated(t *testing.T) {
 	t.Parallel()
 	for header, want := range map[string]int32{"Request-Id": 1, "Idempotency-Key": 3, "X-Idempotency-Key": 3} {
@@ -303,7 +305,7 @@ func TestOnlyRequestsWithAKeyAreRepeated(t *testing.T) {
 	}
 }
 
-// If a reused connection dies, net/http repeats a request without a body by itself.
+// When a reused connection fails, net/http silently retries a request that has no body.
 func TestHiddenRepeatLeavesADoubt(t *testing.T) {
 	t.Parallel()
 	var posts atomic.Int32
