@@ -184,7 +184,7 @@ func TestSuccessWaitsForTheOutboxMessages(t *testing.T) {
 	h.ServeInProcess(h.ProtectedHandler(enqueue, say(402, "")))
 	h.PostAndWantResponse("402", key("declined"))
 	if got := h.Sent.Load(); got != 1 {
-		t.Errorf("got %d messages, want only the accepted request's", got)
+		t.Errorf("got %d messages, want only the one from the accepted request", got)
 	}
 }
 

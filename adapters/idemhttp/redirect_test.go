@@ -109,7 +109,7 @@ func TestRedirectThatMayBeARoutersIsLoggedAndNeverRunsAgain(t *testing.T) {
 		h.PostAndWantResponse("301 replayed", target("/parcels/", ""))
 		h.PostAndWantResponse(reuse, target("/parcels", ""))
 		if h.Runs.Load() != 1 || strings.Contains(h.Log.String(), "not the router") != wantAdvice {
-			t.Errorf("%s: got %d runs and the log %q, want one run and advice: %t",
+			t.Errorf("%s: got %d runs and the log %q, want one run (router warning expected: %t)",
 				location, h.Runs.Load(), &h.Log, wantAdvice)
 		}
 	}

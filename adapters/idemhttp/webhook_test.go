@@ -93,7 +93,7 @@ func TestWebhookNeedsASignatureCheckAKeyAndATime(t *testing.T) {
 	_, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true, Webhook: &idemhttp.WebhookConfig{}})
 	for _, want := range []string{"Webhook.Verify", "Webhook.Key", "Webhook.CreatedAt"} {
 		if !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("got %v, want a problem with %s", err, want)
+			t.Errorf("got %v, want an error that mentions %s", err, want)
 		}
 	}
 }
@@ -246,7 +246,7 @@ func TestRejectedWebhookRunsWhenItIsSentAgain(t *testing.T) {
 			h.ServeInProcess(h.ProtectedHandler(say(status, "no such order")))
 			h.PostAndWantResponse(strconv.Itoa(status))
 			if !strings.Contains(h.Log.String(), "status="+strconv.Itoa(status)) {
-				t.Errorf("got the log %q, want the rejection with %d", &h.Log, status)
+				t.Errorf("got the log %q, want it to report the rejection with status %d", &h.Log, status)
 			}
 			h.ServeInProcess(h.ProtectedHandler(say(204, "")))
 			h.PostAndWantResponse("204")
@@ -379,7 +379,7 @@ func TestRedirectedWebhookIsLeftToAnOperator(t *testing.T) {
 			h.PostAndWantResponse(pending)
 			h.PostAndWantResponse(pending)
 			if h.WantStateAndRuns(store.StateUnknown, 1).Attention.Reasons == 0 {
-				t.Errorf("%d: got no attention, want the record on the list", status)
+				t.Errorf("%d: the record was not marked as needing attention", status)
 			}
 		}
 	}
@@ -446,7 +446,7 @@ func TestEachRejectedWebhookIsLoggedOnceWithoutItsBody(t *testing.T) {
 		got, lines := log.String(), min(len(c.want), 1)
 		leaks := strings.Contains(strings.ReplaceAll(got, "check the secret", ""), "secret")
 		if strings.Count(got, "\n") != lines || !strings.Contains(got, c.want) || leaks {
-			t.Errorf("got the log %q, want %d lines with %q and nothing of the request", got, lines, c.want)
+			t.Errorf("got the log %q, want %d lines with %q and no request data", got, lines, c.want)
 		}
 	}
 }

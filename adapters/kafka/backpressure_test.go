@@ -59,14 +59,14 @@ func TestCongestedPartitionsLeaveMemoryForOthers(t *testing.T) {
 		keys  int // number of record keys in each stuck partition
 		stuck func(ctx context.Context, free <-chan struct{}) error
 	}{
-		"a handler that runs for long": {
+		"long-running handler": {
 			1, func(ctx context.Context, free <-chan struct{}) error { return first(ctx, free, time.Hour) },
 		},
-		"slow handlers of one key": {
+		"slow handlers on one key": {
 			1, func(ctx context.Context, free <-chan struct{}) error { return first(ctx, free, 4*time.Second) },
 		},
-		"a key that waits":    {1, later},
-		"many keys that wait": {1000, later},
+		"one key awaiting a retry":   {1, later},
+		"many keys awaiting a retry": {1000, later},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -87,11 +87,11 @@ func TestCongestedPartitionsLeaveMemoryForOthers(t *testing.T) {
 				}
 				time.Sleep(time.Minute)
 				x.jobs(3, 300)
-				x.await("the partition that could go on did", 30*time.Second, func() bool {
+				x.await("the unblocked partition is done", 30*time.Second, func() bool {
 					return x.committed()[3] == 300
 				})
 				if n, _ := w.source.Held(); n > most+4 {
-					t.Errorf("%d records are in memory, want at most %d, and one for each partition", n, most)
+					t.Errorf("%d records are in memory, want at most %d plus one per partition", n, most)
 				}
 				close(free)
 				x.await("all are done", time.Hour, func() bool {
@@ -100,7 +100,7 @@ func TestCongestedPartitionsLeaveMemoryForOthers(t *testing.T) {
 				})
 				x.once(3300)
 				if n, bytes := w.source.Held(); n != 0 || bytes != 0 {
-					t.Errorf("%d records of %d bytes are counted as in memory, want none", n, bytes)
+					t.Errorf("%d records (%d bytes) are still counted as buffered, want none", n, bytes)
 				}
 			})
 		})
@@ -129,7 +129,7 @@ func TestTenThousandKeysThatWait(t *testing.T) {
 		x.jobs(1, 300)
 		x.await("the other partition is done", time.Minute, func() bool { return x.committed()[1] == 300 })
 		if n, _ := w.source.Held(); n > 8192+2 {
-			t.Errorf("%d records are in memory, want at most 8192, and one for each partition", n)
+			t.Errorf("%d records are in memory, want at most 8192 plus one per partition", n)
 		}
 		close(free)
 		x.await("all are done", time.Hour, func() bool { return x.committed()[0] == keys })
@@ -147,9 +147,9 @@ func TestServerSideBalancerNeedsNoOther(t *testing.T) {
 		joins := x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ConsumerGroupHeartbeat}, Observe: true, Count: -1})
 		x.start()
 		x.jobs(0, 3)
-		x.await("they are done", time.Minute, func() bool { return x.committed()[0] == 3 })
+		x.await("all jobs are done", time.Minute, func() bool { return x.committed()[0] == 3 })
 		if joins.Hits() == 0 {
-			t.Error("the member joined by the older protocol")
+			t.Error("the member joined using the classic group protocol")
 		}
 	})
 }
@@ -177,9 +177,9 @@ func TestPausedPartitionsComeBack(t *testing.T) {
 		w := x.start()
 		x.hot(0, 500, 1)
 		x.hot(1, 500, 1)
-		x.await("they are paused", time.Minute, func() bool { return paused(w) == 2 })
+		x.await("both partitions are paused", time.Minute, func() bool { return paused(w) == 2 })
 		other := x.start()
-		x.await("the other has one", time.Minute, func() bool { return len(other.source.Partitions()) == 1 })
+		x.await("a partition is reassigned", time.Minute, func() bool { return len(other.source.Partitions()) == 1 })
 		close(free)
 		other.stop()
 		x.await("all are done", 10*time.Minute, func() bool { c := x.committed(); return c[0] == 500 && c[1] == 500 })
@@ -194,9 +194,9 @@ func TestPauseKeepsPartitions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 2)
-		x.kafka.Logger = onStall(func(p stall) { t.Errorf("told of %+v, want nothing: a pause is wanted", p) })
+		x.kafka.Logger = onStall(func(p stall) { t.Errorf("got stall warning %+v, want none while paused", p) })
 		a, b := x.start(), x.start()
-		x.await("each has one partition", 5*time.Minute, func() bool {
+		x.await("each worker has one partition", 5*time.Minute, func() bool {
 			return len(a.source.Partitions()) == 1 && len(b.source.Partitions()) == 1
 		})
 		mine := a.source.Partitions()[0].Partition
@@ -205,15 +205,15 @@ func TestPauseKeepsPartitions(t *testing.T) {
 		x.jobs(1, 50)
 		time.Sleep(20 * time.Minute)
 		if got := x.committed(); got[mine] != 0 || got[1-mine] != 50 {
-			t.Errorf("committed %v in the pause of who has partition %d, want the other one done, and it alone",
+			t.Errorf("committed %v while the owner of partition %d was paused, want only the other partition done",
 				got, mine)
 		}
 		if p := a.source.Partitions()[0]; p.Unfinished != 50 || time.Since(p.WaitingSince) > time.Minute {
-			t.Errorf("got %+v, want 50 open, and a metric that pages nobody", p)
+			t.Errorf("got %+v, want 50 unfinished records and a WaitingSince too recent to trigger an alert", p)
 		}
 		h := a.worker.Health()
 		if len(a.source.Partitions()) != 1 || !h.Live() || !h.Ready() || time.Since(h.LastReceive) > time.Minute {
-			t.Errorf("health %+v with the partitions %+v, want a member that is well", h, a.source.Partitions())
+			t.Errorf("got health %+v and partitions %+v, want a healthy member", h, a.source.Partitions())
 		}
 		a.worker.Resume()
 		x.await("all are done", time.Minute, func() bool { return x.committed()[mine] == 50 })
@@ -249,7 +249,7 @@ func TestWhatWaitsKeepsItsOwnMemory(t *testing.T) {
 		clear(all)
 		before := heap()
 		x.start()
-		x.await("the others are done", time.Minute, func() bool { return len(x.ran()) == of-of/each })
+		x.await("the other jobs are done", time.Minute, func() bool { return len(x.ran()) == of-of/each })
 		time.Sleep(time.Minute)
 		// Empty the store, which shares the heap, so that its records are not counted against the source.
 		if records, ok := x.store.(*register); ok {
@@ -258,7 +258,7 @@ func TestWhatWaitsKeepsItsOwnMemory(t *testing.T) {
 			records.mu.Unlock()
 		}
 		if grown, payload := heap()-before, int64(size*of/each); grown > 9*payload/2 {
-			t.Errorf("the process has %d KiB more for %d KiB that wait", grown>>10, payload>>10)
+			t.Errorf("the heap grew by %d KiB for only %d KiB of waiting messages", grown>>10, payload>>10)
 		}
 	})
 }
@@ -298,7 +298,7 @@ func TestNothingIsFetchedTwiceUnderLoad(t *testing.T) {
 				x.start()
 				x.await("all are done", 10*time.Minute, func() bool { return len(x.ran()) == 6000 })
 				if n := read.records.Load(); n > 6600 {
-					t.Errorf("%d records were fetched for 6000", n)
+					t.Errorf("fetched %d records to process 6000, want at most 6600", n)
 				}
 			})
 		})

@@ -43,7 +43,7 @@ func closeAfterLongDrain(t *testing.T, s *kafka.Source) {
 	ctx, cancel := context.WithTimeout(t.Context(), afterLongDrain)
 	defer cancel()
 	if err := s.Close(ctx); err != nil {
-		t.Errorf("got %v, want no error: a lost commit only costs duplicates", err)
+		t.Errorf("got %v, want no error, because a lost commit only causes duplicate deliveries", err)
 	}
 }
 
@@ -80,7 +80,7 @@ func TestCloseEndsInTimeBesideARebalanceWhoseCommitHangs(t *testing.T) {
 		synctest.Wait()
 		closeAfterLongDrain(t, s)
 		if leaves.Hits() == 0 {
-			t.Error("got no request to leave the group, want one")
+			t.Error("no LeaveGroup request was sent")
 		}
 	})
 }
@@ -103,7 +103,7 @@ func TestCloseLeavesTheGroupAfterACommitThatUsedAllItsTime(t *testing.T) {
 		ack()
 		closeAfterLongDrain(t, s)
 		if !left.Load() {
-			t.Error("got no request to leave the group, want one")
+			t.Error("no LeaveGroup request was sent")
 		}
 	})
 }

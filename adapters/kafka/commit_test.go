@@ -43,7 +43,7 @@ func TestCommitsThatFailAreMadeAgain(t *testing.T) {
 					x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: code, Count: 3})
 					x.start()
 					x.jobs(0, 50)
-					x.await("the position is at the end", 5*time.Minute, func() bool { return x.committed()[0] == 50 })
+					x.await("all records are committed", 5*time.Minute, func() bool { return x.committed()[0] == 50 })
 					x.once(50)
 				})
 			})
@@ -81,13 +81,13 @@ func TestMetadataThatIsRejectedIsLeftOut(t *testing.T) {
 		}
 		x.start()
 		x.jobs(0, 200)
-		x.await("the position is at the stuck one", time.Minute, func() bool {
+		x.await("the committed offset reaches the stuck record", time.Minute, func() bool {
 			return x.committed()[0] == 20 && len(x.ran()) == 199
 		})
 		close(stuck)
-		x.await("the position is at the end", time.Minute, func() bool { return x.committed()[0] == 200 })
+		x.await("all records are committed", time.Minute, func() bool { return x.committed()[0] == 200 })
 		if rejected.Load() == 0 {
-			t.Error("no metadata was sent: the test tests nothing")
+			t.Error("no metadata was sent, so the rejection was never exercised")
 		}
 	})
 }
@@ -111,7 +111,7 @@ func TestManyPartitionsAreCommittedInParts(t *testing.T) {
 			all[p] = job("k", fmt.Sprint("p", p), int32(p))
 		}
 		x.produce(all...)
-		x.await("all are committed", time.Minute, func() bool { return len(x.committed()) == partitions })
+		x.await("all partitions are committed", time.Minute, func() bool { return len(x.committed()) == partitions })
 		x.once(partitions)
 	})
 }
@@ -129,7 +129,7 @@ func TestMapSavesDeliveries(t *testing.T) {
 		}
 		w := x.start()
 		x.jobs(0, 1000)
-		x.await("the others are done", time.Minute, func() bool { return len(x.ran()) == 999 })
+		x.await("the other jobs are done", time.Minute, func() bool { return len(x.ran()) == 999 })
 		time.Sleep(2 * time.Second) // Wait for a periodic commit.
 		w.kill()
 		x.mu.Lock()
@@ -141,7 +141,7 @@ func TestMapSavesDeliveries(t *testing.T) {
 		x.mu.Lock()
 		defer x.mu.Unlock()
 		if len(x.events) > 10 {
-			t.Errorf("%d messages were delivered again, want the one that was not done, some times", len(x.events))
+			t.Errorf("%d messages were redelivered, want only a few deliveries of the unfinished one", len(x.events))
 		}
 	})
 }
@@ -206,10 +206,10 @@ func TestCompactedTopic(t *testing.T) {
 			return nil
 		}
 		w := x.start()
-		x.await("the others are done", time.Minute, func() bool { return len(x.ran()) == 5 })
+		x.await("the other jobs are done", time.Minute, func() bool { return len(x.ran()) == 5 })
 		time.Sleep(time.Minute)
 		if p := w.source.Partitions()[0]; p.Paused || p.Unfinished != 1 || p.Lag != 1 {
-			t.Errorf("got %+v, want only the stuck one to wait", p)
+			t.Errorf("got %+v, want only the stuck record to be unfinished", p)
 		}
 		close(free)
 		x.await("all are done", time.Minute, func() bool { return x.committed()[0] == most })
@@ -234,10 +234,10 @@ func TestPositionsThatMoved(t *testing.T) {
 		move func(*team)
 		says string // expected log text, or "" if nothing should be logged
 	}{
-		"back":                 {func(x *team) { commit(x, 10) }, ""},
-		"beyond the log's end": {func(x *team) { commit(x, 1000) }, "moved back"},
-		"by expired records":   {func(x *team) { commit(x, 10); x.expire(50) }, "from=10 to=50"},
-		"all records are gone": {func(x *team) { x.expire(100) }, ""},
+		"offset moved back":      {func(x *team) { commit(x, 10) }, ""},
+		"offset past end of log": {func(x *team) { commit(x, 1000) }, "moved back"},
+		"some records expired":   {func(x *team) { commit(x, 10); x.expire(50) }, "from=10 to=50"},
+		"all records expired":    {func(x *team) { x.expire(100) }, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -245,7 +245,7 @@ func TestPositionsThatMoved(t *testing.T) {
 				x := newTeam(t, 1)
 				w := x.start()
 				x.jobs(0, 100)
-				x.await("the first are done", time.Minute, func() bool { return x.committed()[0] == 100 })
+				x.await("the first jobs are done", time.Minute, func() bool { return x.committed()[0] == 100 })
 				w.stop()
 				var log bytes.Buffer
 				x.kafka.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
@@ -284,7 +284,7 @@ func TestTopicMadeAnewKeepsNoOldPosition(t *testing.T) {
 				}
 				w := x.start()
 				x.jobs(0, 1000)
-				x.await("some are done", time.Minute, func() bool { return x.committed()[0] > 100 })
+				x.await("some jobs are done", time.Minute, func() bool { return x.committed()[0] > 100 })
 				if err := errors.Join(x.DeleteTopic("jobs"), x.CreateTopic("jobs", 1, nil)); err != nil {
 					t.Fatal(err)
 				}
@@ -293,7 +293,7 @@ func TestTopicMadeAnewKeepsNoOldPosition(t *testing.T) {
 				before := len(x.ran())
 				x.batch(0, 1, 200)
 				x.start()
-				x.await("the new ones are done", time.Minute, func() bool { return x.committed()[0] == 200 })
+				x.await("the new jobs are done", time.Minute, func() bool { return x.committed()[0] == 200 })
 				x.once(before + 200)
 			})
 		})
@@ -318,13 +318,13 @@ func TestTopicMadeAnewIsReadOnByOldBrokers(t *testing.T) {
 		}
 		x.batch(0, 1, 200)
 		x.batch(1, 1, 200)
-		x.await("the new ones are done", time.Minute, both(200))
+		x.await("the new jobs are done", time.Minute, both(200))
 		second := x.start() // Move a partition to another worker and back.
 		time.Sleep(time.Minute)
 		second.stop()
 		x.batch(0, 2, 100)
 		x.batch(1, 2, 100)
-		x.await("and those after a rebalance", time.Minute, both(300))
+		x.await("the jobs sent after the rebalance are done", time.Minute, both(300))
 	})
 }
 
@@ -351,6 +351,6 @@ func TestTopicThatTheBrokerIsSilentAboutIsStillThere(t *testing.T) {
 			return resp, nil, true
 		})
 		x.batch(0, 1, 100)
-		x.await("the others are done", time.Minute, func() bool { return x.committed()[0] == 200 })
+		x.await("the other jobs are done", time.Minute, func() bool { return x.committed()[0] == 200 })
 	})
 }

@@ -124,7 +124,7 @@ func TestReplayRunsNoFinishedOrExhaustedOperationAgain(t *testing.T) {
 		x.mu.Lock()
 		defer x.mu.Unlock()
 		if !slices.ContainsFunc(x.events, func(e consumer.Event) bool { return e.Skipped }) {
-			t.Error("nothing was replayed: the test tests nothing")
+			t.Error("no record was redelivered, so deduplication was never exercised")
 		}
 	})
 }
@@ -167,7 +167,7 @@ func TestPartitionWaitsWhileItsCommitIsFullOfCopies(t *testing.T) {
 			how := func(m *queue.Message) queue.Disposition {
 				switch n := numberOf(m); {
 				case copies[n]:
-					t.Errorf("%v: %d is delivered again after its copy", copying, n)
+					t.Errorf("%v: record %d was redelivered after being forwarded", copying, n)
 				case n%each == 0 && keeps:
 					open = append(open, m)
 					return 0
@@ -183,7 +183,7 @@ func TestPartitionWaitsWhileItsCommitIsFullOfCopies(t *testing.T) {
 				closeAfterLongDrain(t, s)
 			}
 			if len(copies) == records/each || !strings.Contains(log.String(), "a partition is blocked") {
-				t.Errorf("got %d copies and the log %q, want a partition that waits and says so", len(copies), &log)
+				t.Errorf("got %d copies and the log %q, want a blocked partition and a warning", len(copies), &log)
 			}
 			s := x.kafka.source()
 			defer closeAfterLongDrain(t, s)
@@ -197,7 +197,7 @@ func TestPartitionWaitsWhileItsCommitIsFullOfCopies(t *testing.T) {
 			}
 			settleAll(t, s, how)
 			if got := x.committed()[0]; got != records || len(copies) != records/each {
-				t.Errorf("%v: got the position %d after %d copies, want all done", copying, got, len(copies))
+				t.Errorf("%v: got offset %d after %d copies, want all records finished", copying, got, len(copies))
 			}
 		})
 	}
@@ -227,12 +227,12 @@ func TestRedriveRejectsADeadLetterThatItCouldNotRemember(t *testing.T) {
 		for range 2 {
 			if err := redrive(4); err == nil ||
 				!strings.Contains(err.Error(), "redrive the oldest dead letters first") {
-				t.Errorf("got %v, want advice", err)
+				t.Errorf("got %v, want advice to redrive the oldest dead letters first", err)
 			}
 		}
 		err := redrive(1)
 		if sent := x.PartitionInfo("work", 0).HighWatermark; err != nil || sent != deadLetters {
-			t.Errorf("got %d dead letters and %v, want each of %d once", sent, err, deadLetters)
+			t.Errorf("got %d dead letters and %v, want all %d redriven exactly once", sent, err, deadLetters)
 		}
 	})
 }
@@ -257,7 +257,7 @@ func TestReplayAfterTheWindowRunsNothing(t *testing.T) {
 		time.Sleep(49 * time.Hour)
 		x.store = newRegister() // Simulate the expiry of the stored records.
 		x.start()
-		x.await("all are rejected as too old", time.Minute, func() bool { return len(x.dead()) == 10 })
+		x.await("all records are rejected as too old", time.Minute, func() bool { return len(x.dead()) == 10 })
 		x.once(9)
 	})
 }
@@ -277,7 +277,7 @@ func (x *team) wantNoDeadLetterAgain(t *testing.T, s *kafka.Source, dead map[int
 		return queue.Acked
 	})
 	if lag := s.Partitions()[0].Lag; again > 0 || lag > 0 {
-		t.Errorf("got %d of %d dead letters again and a lag of %d, want neither", again, len(dead), lag)
+		t.Errorf("got %d of %d dead letters redelivered and a lag of %d, want 0 for both", again, len(dead), lag)
 	}
 }
 

@@ -34,27 +34,27 @@ func TestCheckRejectsWhatCannotWork(t *testing.T) {
 		bend func(*broker, *setup) error
 		says string
 	}{
-		"no topic": {
+		"missing topic": {
 			func(_ *broker, c *setup) error { c.Topic = "none"; return nil },
 			"the topic none: configuration cannot work: UNKNOWN_TOPIC_OR_PARTITION",
 		},
-		"no topic for dead letters": {
+		"missing dead-letter topic": {
 			func(_ *broker, c *setup) error { c.DeadLetter = "none"; return nil },
 			"create the topic, or correct its name",
 		},
-		"compacted dead letters": {func(b *broker, _ *setup) error {
+		"compacted dead-letter topic": {func(b *broker, _ *setup) error {
 			return errors.Join(b.DeleteTopic("dead"),
 				b.CreateTopic("dead", 1, map[string]string{"cleanup.policy": "compact,delete"}))
 		}, "set its cleanup.policy to delete"},
-		"short retries": {func(b *broker, c *setup) error {
+		"retry topic with short retention": {func(b *broker, c *setup) error {
 			c.Retry = "short"
 			return b.CreateTopic("short", 1, map[string]string{"retention.ms": "60000"})
 		}, "raise its retention.ms"},
-		"no right to the group": {func(b *broker, _ *setup) error {
+		"no permission on the group": {func(b *broker, _ *setup) error {
 			b.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.DescribeGroups}, Err: kerr.GroupAuthorizationFailed, Count: -1})
 			return nil
 		}, "grant the worker READ on the group g"},
-		"no right to a topic": {func(b *broker, _ *setup) error {
+		"no permission on the topic": {func(b *broker, _ *setup) error {
 			b.Fault(kfake.Fault{
 				Keys: []kmsg.Key{kmsg.Metadata}, Topic: "work", Err: kerr.TopicAuthorizationFailed, Count: -1,
 			})
@@ -77,10 +77,10 @@ func TestCheckRejectsWhatCannotWork(t *testing.T) {
 				start := time.Now()
 				_, err = cfg.checked(ctx)
 				if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), c.says) {
-					t.Errorf("got %v, want ErrMisconfigured that says %q", err, c.says)
+					t.Errorf("got %v, want ErrMisconfigured containing %q", err, c.says)
 				}
 				if took := time.Since(start); took > 15*time.Second {
-					t.Errorf("it took %v to find out", took)
+					t.Errorf("Check took %v, want at most 15s", took)
 				}
 			})
 		})
@@ -111,7 +111,7 @@ func TestOpenAsksForTheRightToWriteRetries(t *testing.T) {
 		_, err = cfg.checked(ctx)
 		if !errors.Is(err, queue.ErrMisconfigured) ||
 			!strings.Contains(err.Error(), "the topic retry: configuration cannot work: the worker cannot WRITE") {
-			t.Errorf("got %v, want the right that is missing", err)
+			t.Errorf("got %v, want an error that names the missing permission", err)
 		}
 	})
 }
@@ -204,7 +204,7 @@ func wantRejected(t *testing.T, name string, opts ...kgo.Opt) {
 		Brokers: []string{"a:1"}, Group: "g", DeadLetter: "d", Options: opts,
 	}).Check(t.Context())
 	if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), name) {
-		t.Errorf("got %v, want %s rejected by name", err, name)
+		t.Errorf("got %v, want ErrMisconfigured that names %s", err, name)
 	}
 }
 
@@ -251,7 +251,7 @@ func TestReceiveSaysWhatToDo(t *testing.T) {
 				defer stop()
 				_, err = s.Receive(within, 1)
 				if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), c.says) {
-					t.Errorf("got %v, want ErrMisconfigured that says %q", err, c.says)
+					t.Errorf("got %v, want ErrMisconfigured containing %q", err, c.says)
 				}
 			})
 		})
@@ -261,7 +261,7 @@ func TestReceiveSaysWhatToDo(t *testing.T) {
 // The worker waits for a broker that is restarting or still starting up, and logs what to check in the meantime.
 func TestWorkerWaitsForTheBroker(t *testing.T) {
 	t.Parallel()
-	for name, cuts := range map[string]bool{"it refuses connections": false, "it cuts connections": true} {
+	for name, cuts := range map[string]bool{"connection refused": false, "connection dropped": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -280,7 +280,7 @@ func TestWorkerWaitsForTheBroker(t *testing.T) {
 					Logger: slog.New(slog.NewTextHandler(&log, nil)),
 				})
 				if err != nil || x.committed()[0] != 1 {
-					t.Errorf("got %v and the position %d, want the record done", err, x.committed()[0])
+					t.Errorf("got %v and offset %d, want the record committed", err, x.committed()[0])
 				}
 				for _, want := range []string{"check that the brokers " + cfg.Brokers[0], "kafka: sender: reach"} {
 					if !strings.Contains(log.String(), want) {
@@ -363,7 +363,7 @@ func TestCheckOfABrokerThatIsNotReady(t *testing.T) {
 				_, window := src.Describe().MaxRedeliveryAge(ctx)
 				for _, err := range []error{src.Check(ctx), window} {
 					if errors.Is(err, queue.ErrMisconfigured) {
-						t.Errorf("got %v, want what passes", err)
+						t.Errorf("got %v, want a transient error or none", err)
 					}
 				}
 			})
@@ -431,7 +431,7 @@ func TestKafkaInheritsTheLogger(t *testing.T) {
 		ctx, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
 		if err := w.Run(ctx); err != nil || !strings.Contains(log.String(), "joining the group") {
-			t.Errorf("got %v and log %q, want the source's lines", err, log.String())
+			t.Errorf("got %v and log %q, want it to include the source's log output", err, log.String())
 		}
 	})
 }

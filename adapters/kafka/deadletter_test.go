@@ -46,7 +46,7 @@ func TestWhatCannotBeRunIsDeadLettered(t *testing.T) {
 		twice.Headers = append(twice.Headers, twice.Headers[0])
 		differs.Headers = append(differs.Headers, kgo.RecordHeader{Key: keyHeader, Value: []byte("other")})
 		x.produce(job("c", "first", 0), job("c", "bad", 0), none, empty, null, twice, differs, job("c", "last", 0))
-		x.await("the position is at the end", time.Minute, func() bool { return x.committed()[0] == 8 })
+		x.await("all records are committed", time.Minute, func() bool { return x.committed()[0] == 8 })
 		x.once(3) // the jobs "first", "twice" and "last"
 		want := map[string]string{
 			"jobs/0/1": deadletter.Failed, "jobs/0/2": deadletter.MissingKey, "jobs/0/3": deadletter.MissingKey,
@@ -85,15 +85,15 @@ func TestDeadLettersThatFail(t *testing.T) {
 		x.await("the other key is done", time.Minute, func() bool { return x.ran()["good"] == 1 })
 		time.Sleep(30 * time.Second)
 		if got := x.committed()[0]; got != 0 {
-			t.Errorf("%d is committed, although the dead letter was not written", got)
+			t.Errorf("offset %d was committed even though the dead letter was not written", got)
 		}
 		if h := w.worker.Health(); h.SettleFailures == 0 {
-			t.Errorf("the worker's health does not tell of it: %+v", h)
+			t.Errorf("the worker's health does not report the settle failure: %+v", h)
 		}
 		fault.Remove()
 		x.await("the dead letter is written", time.Hour, func() bool { return x.committed()[0] == 2 })
 		if dead := x.dead(); len(dead) != 1 || string(dead[0].Value) != "do bad" {
-			t.Errorf("got dead letters %v, want the one", dead)
+			t.Errorf("got dead letters %v, want only the bad record", dead)
 		}
 	})
 }
@@ -105,7 +105,7 @@ func TestLargestRecordBecomesAStub(t *testing.T) {
 		x.sendBatch([]*kgo.Record{{Key: []byte("k"), Value: basetest.IncompressibleBytes(1_048_400)}},
 			kgo.ProducerBatchCompression(kgo.NoCompression()))
 		x.start()
-		x.await("the position moves", time.Minute, func() bool { return x.committed()[0] == 1 })
+		x.await("the offset advances", time.Minute, func() bool { return x.committed()[0] == 1 })
 		r := x.dead()[0]
 		if r.Value != nil || string(r.Key) != "k" || header(r, deadletter.AttributeStub) != "1048400" {
 			t.Errorf("got %d bytes with key %q and %q, want a stub", len(r.Value), r.Key, r.Headers)
@@ -138,7 +138,7 @@ func TestNoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 				x.kafka.DeadLetter = "small"
 				x.produce(r, &kgo.Record{Value: []byte("fits")}, job("c", "good", 0))
 				x.start()
-				x.await("the position moves", time.Minute, func() bool { return x.committed()[0] == 3 })
+				x.await("the offset advances", time.Minute, func() bool { return x.committed()[0] == 3 })
 				x.once(1)
 				dead := map[string]*kgo.Record{}
 				for _, r := range x.dead() {
@@ -147,7 +147,7 @@ func TestNoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 				stub, whole := dead["jobs/0/0"], dead["jobs/0/1"]
 				if stub == nil || whole == nil || header(stub, deadletter.AttributeStub) == "" ||
 					string(whole.Value) != "fits" {
-					t.Errorf("got %v and %v, want a stub and a whole copy", stub, whole)
+					t.Errorf("got %v and %v, want a stub and a complete copy", stub, whole)
 				}
 			})
 		})
@@ -264,7 +264,7 @@ func TestRedriveSendsBackWhatIsChosen(t *testing.T) {
 		back := takeAll(t, work)
 		if len(back) != 1 || string(back[0].Body) != "b" || back[0].SentAt.After(sent) ||
 			len(back[0].Attributes) != 1 || back[0].DeadLetterReason != "" {
-			t.Errorf("got back %+v, want b alone, as it was, of %s", back, sent)
+			t.Errorf("got redriven messages %+v, want only b, unchanged and sent no later than %s", back, sent)
 		}
 		if err := work.Close(t.Context()); err != nil {
 			t.Fatal(err)
@@ -305,7 +305,7 @@ func TestReadGetsTheWholeLetterFromTheSource(t *testing.T) {
 			t.Errorf("got %+v and %v, want %+v", got, err, want)
 		}
 		if len(m.Attributes) != 0 {
-			t.Errorf("got the attributes %+v, want none of ours", m.Attributes)
+			t.Errorf("got the attributes %+v, want the Claimonce-* headers to be hidden", m.Attributes)
 		}
 		if err := errors.Join(work.Close(t.Context()), dead.Close(t.Context())); err != nil {
 			t.Fatal(err)

@@ -81,7 +81,7 @@ type cable struct {
 	conns []net.Conn
 }
 
-var errCut = errors.New("the cable is cut")
+var errCut = errors.New("simulated network failure")
 
 func (c *cable) DialContext(ctx context.Context, network, host string) (net.Conn, error) {
 	conn, err := c.dial(ctx, network, host)

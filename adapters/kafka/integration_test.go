@@ -223,10 +223,10 @@ func TestServerAbortedRecordsAreNotRun(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	x.await("the position is behind the last", time.Minute, func() bool { return x.committed()[0] >= 11 })
+	x.await("the offset is past the last record", time.Minute, func() bool { return x.committed()[0] >= 11 })
 	x.once(6)
 	if ran := x.ran(); ran["t-10"] > 0 {
-		t.Errorf("got %v, want nothing of the aborted transaction", ran)
+		t.Errorf("got %v, want no records from the aborted transaction", ran)
 	}
 }
 
@@ -238,20 +238,20 @@ func TestServerTopicMadeAnew(t *testing.T) {
 	x, srv := serverTeam(t, 1, protocols()["classic"])
 	w := x.start()
 	x.jobs(0, 50)
-	x.await("they are done", time.Minute, func() bool { return x.committed()[0] == 50 })
+	x.await("all jobs are done", time.Minute, func() bool { return x.committed()[0] == 50 })
 	topic := x.kafka.Topic
 	if _, err := srv.admin.DeleteTopic(t.Context(), topic); err != nil {
 		t.Fatal(err)
 	}
 	newTopics(t, srv.admin, topic, 1, nil)
-	x.await("the worker says what happened", 2*time.Minute, func() bool {
+	x.await("the worker reports the recreated topic", 2*time.Minute, func() bool {
 		err := w.worker.Health().ReceiveErr
 		return errors.Is(err, queue.ErrMisconfigured) && strings.Contains(err.Error(), "restart the worker")
 	})
 	w.stop()
 	x.start()
 	x.produce(job("a", "new-1", 0), job("b", "new-2", 0))
-	x.await("the new ones are done", time.Minute, func() bool { return x.committed()[0] == 2 })
+	x.await("the new jobs are done", time.Minute, func() bool { return x.committed()[0] == 2 })
 	x.once(52)
 }
 
@@ -293,7 +293,7 @@ func TestServerRights(t *testing.T) {
 			<-time.After(100 * time.Millisecond)
 		}
 		if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), step.says) {
-			t.Errorf("got %v, want it to say %q", err, step.says)
+			t.Errorf("got %v, want ErrMisconfigured containing %q", err, step.says)
 		}
 		step.then()
 	}
@@ -305,7 +305,7 @@ func TestServerRights(t *testing.T) {
 		}
 	}
 	if src == nil {
-		t.Fatalf("got %v with all rights", err)
+		t.Fatalf("got %v after granting all permissions", err)
 	}
 	_ = src.Close(t.Context())
 }
@@ -318,7 +318,7 @@ func node(t *testing.T, args ...string) {
 		t.Fatal(err)
 	}
 	if os.Getenv("CLAIMONCE_KAFKA_DIR") == "" {
-		t.Skip("CLAIMONCE_KAFKA_DIR is not set: these brokers are not ours to stop")
+		t.Skip("CLAIMONCE_KAFKA_DIR is not set, so the test cannot restart the brokers")
 	}
 	out, err := exec.CommandContext(t.Context(), "bash", append([]string{script}, args...)...).CombinedOutput()
 	if err != nil {
@@ -344,7 +344,7 @@ func TestServerDiesAndComesBack(t *testing.T) {
 			for p := range int32(4) {
 				x.jobs(p, 1500)
 			}
-			x.await("it is under way", time.Minute, func() bool { return len(x.ran()) > 500 })
+			x.await("processing has started", time.Minute, func() bool { return len(x.ran()) > 500 })
 			node(t, "kill", "1")
 			node(t, "start", "1")
 			x.await("all are done", 3*time.Minute, func() bool {
@@ -388,7 +388,7 @@ func TestServerAddsATopicInARollingDeploy(t *testing.T) {
 			x.produceTo(more, tombstone, job("ann", "second", 0), job("", "third", 1), job("bob", "slow", 1))
 			x.await("the new topic is read", time.Minute, func() bool { return len(x.ran()) == 3 && len(topics) == 1 })
 			old.stop()
-			x.await("the retry is dead", 2*time.Minute, func() bool { return len(x.dead()) == 1 })
+			x.await("the retry is dead-lettered", 2*time.Minute, func() bool { return len(x.dead()) == 1 })
 			x.once(3)
 			if got := []string{<-topics, <-topics}; !slices.Equal(got, []string{more, more}) {
 				t.Errorf("got the topics %q, want %s twice", got, more)

@@ -66,7 +66,7 @@ func (x *team) wantNoLagAroundTransactions(level kgo.IsolationLevel) {
 	wantIdleAt("aborted", 15)
 	x.once(effects)
 	if dead := x.dead(); len(dead) > 0 {
-		x.t.Errorf("got %d dead letters, want none: a marker is no message", len(dead))
+		x.t.Errorf("got %d dead letters, want none, because transaction markers are not messages", len(dead))
 	}
 }
 

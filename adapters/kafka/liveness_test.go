@@ -27,14 +27,14 @@ func TestLiveWhateverTheBrokerDoes(t *testing.T) {
 	t.Parallel()
 	group := []kmsg.Key{kmsg.Heartbeat, kmsg.JoinGroup, kmsg.SyncGroup, kmsg.FindCoordinator}
 	for name, begins := range map[string]func(*team, *member){
-		"cut off":             func(_ *team, m *member) { m.cable.Cut() },
+		"network is down":     func(_ *team, m *member) { m.cable.Cut() },
 		"fetches hang":        func(x *team, _ *member) { x.mute(kmsg.Fetch) },
 		"group requests hang": func(x *team, _ *member) { x.mute(group...) },
 		"all requests hang": func(x *team, _ *member) {
 			x.mute(append(group, kmsg.Fetch, kmsg.Metadata, kmsg.OffsetCommit, kmsg.ApiVersions)...)
 		},
-		"no partition left": func(x *team, _ *member) { x.start() },
-		"long handlers": func(x *team, _ *member) {
+		"more workers than partitions": func(x *team, _ *member) { x.start() },
+		"long-running handlers": func(x *team, _ *member) {
 			x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
 				return first(ctx, nil, 40*time.Minute)
 			}
@@ -47,7 +47,7 @@ func TestLiveWhateverTheBrokerDoes(t *testing.T) {
 				x := newTeam(t, 1)
 				w := x.start()
 				x.jobs(0, 10)
-				x.await("the first are done", time.Minute, func() bool { return x.committed()[0] == 10 })
+				x.await("the first jobs are done", time.Minute, func() bool { return x.committed()[0] == 10 })
 				begins(x, w)
 				for minute := range 30 {
 					time.Sleep(time.Minute)
@@ -77,7 +77,7 @@ func TestUnreadablePartitionStaysInHealth(t *testing.T) {
 		for second := range 600 {
 			time.Sleep(time.Second)
 			if h := w.worker.Health(); h.Ready() || !errors.Is(h.ReceiveErr, kerr.TopicAuthorizationFailed) {
-				t.Fatalf("after %d s: ready %v, %v; want what is wrong with the partition",
+				t.Fatalf("after %d s: ready %v, %v; want an unready worker that reports the partition's error",
 					second, h.Ready(), h.ReceiveErr)
 			}
 		}
@@ -105,7 +105,7 @@ func TestLastPollOutlivesTheWallClock(t *testing.T) {
 		t.Fatal(err)
 	}
 	if at := s.Describe().LastPoll(); !strings.Contains(at.String(), " m=") {
-		t.Errorf("the last response was at %v, which has no monotonic reading", at)
+		t.Errorf("LastPoll returned %v, which has no monotonic reading", at)
 	}
 }
 
@@ -146,7 +146,7 @@ func TestRecreatedTopicEndsLivenessButADeletedOneDoesNot(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute)
 		if h := w.worker.Health(); h.Live() || !strings.Contains(h.Stalled.Error(), "recreated") {
-			t.Errorf("with the new topic: got %v, want a stall that says why", h.Stalled)
+			t.Errorf("with the new topic: got %v, want a stall error about the recreated topic", h.Stalled)
 		}
 	})
 }
@@ -168,7 +168,7 @@ func TestThrottledLoginIsNoMisconfiguration(t *testing.T) {
 		checks := map[string]func(context.Context) error{"source": source.Check, "sender": sender.CheckAtStartup}
 		for name, check := range checks {
 			if err := check(t.Context()); err == nil || errors.Is(err, queue.ErrMisconfigured) {
-				t.Errorf("%s: got %v, want an error that passes", name, err)
+				t.Errorf("%s: got %v, want a transient error", name, err)
 			}
 		}
 		time.Sleep(time.Minute)
@@ -193,7 +193,7 @@ func TestLagOfASlowWorker(t *testing.T) {
 		x.jobs(0, 10_000)
 		time.Sleep(30 * time.Second)
 		if p := w.source.Partitions()[0]; p.End != 20_000 {
-			t.Errorf("got %+v, want it to end at 20000", p)
+			t.Errorf("got %+v, want an end offset of 20000", p)
 		}
 	})
 }
@@ -214,7 +214,7 @@ func TestMuteBrokerHoldsUpNothing(t *testing.T) {
 	t.Parallel()
 	for name, keys := range map[string][]kmsg.Key{
 		"produce": {kmsg.Produce}, "commit": {kmsg.OffsetCommit},
-		"all of the group": {kmsg.OffsetCommit, kmsg.Heartbeat, kmsg.LeaveGroup, kmsg.JoinGroup},
+		"all group requests": {kmsg.OffsetCommit, kmsg.Heartbeat, kmsg.LeaveGroup, kmsg.JoinGroup},
 		"all": {
 			kmsg.Produce, kmsg.OffsetCommit, kmsg.Heartbeat, kmsg.LeaveGroup,
 			kmsg.JoinGroup, kmsg.Fetch, kmsg.Metadata, kmsg.FindCoordinator,
@@ -226,7 +226,7 @@ func TestMuteBrokerHoldsUpNothing(t *testing.T) {
 				x := newTeam(t, 1)
 				w := x.start()
 				x.jobs(0, 10)
-				x.await("the first are done", time.Minute, func() bool { return x.committed()[0] == 10 })
+				x.await("the first jobs are done", time.Minute, func() bool { return x.committed()[0] == 10 })
 				bad := job("b", "bad", 0)
 				bad.Headers = nil
 				x.produce(bad, job("c", "good", 0))
@@ -237,7 +237,7 @@ func TestMuteBrokerHoldsUpNothing(t *testing.T) {
 				start := time.Now()
 				w.stop()
 				if took := time.Since(start); took > 35*time.Second {
-					t.Errorf("the worker took %v to end, want at most 35 s", took)
+					t.Errorf("the worker took %v to shut down, want at most 35 s", took)
 				}
 			})
 		})
@@ -291,7 +291,7 @@ func TestPositionThatStandsStill(t *testing.T) {
 		w.stop() // Stop the worker so that nothing more is logged.
 		if len(told) != 2 || told[0].Topic != "jobs" || told[0].Partition != 1 ||
 			told[0].Position != 3 || told[0].Open != 1 {
-			t.Errorf("got %+v, want to be told twice of partition 1 at 3", told)
+			t.Errorf("got %+v, want two stall warnings for partition 1 at offset 3", told)
 		}
 	})
 }
@@ -306,7 +306,7 @@ func TestDeadLetterTopicMadeAnew(t *testing.T) {
 			bad := job("b", "bad", 0)
 			bad.Headers = nil
 			x.produce(bad)
-			x.await("it is dead-lettered", 5*time.Minute, func() bool {
+			x.await("the record is dead-lettered", 5*time.Minute, func() bool {
 				return x.committed()[0] == i+1 && x.PartitionInfo("dead", 0).HighWatermark == 1
 			})
 			if err := errors.Join(x.DeleteTopic("dead"), x.CreateTopic("dead", 1, nil)); err != nil {
@@ -338,7 +338,7 @@ func TestPositionThatStandsStillBesideAFault(t *testing.T) {
 		time.Sleep(31 * time.Minute)
 		w.stop() // Stop the worker so that nothing more is logged.
 		if told < 5 {
-			t.Errorf("told %d times in half an hour, want each 5 minutes", told)
+			t.Errorf("got %d stall warnings in half an hour, want one every 5 minutes", told)
 		}
 	})
 }

@@ -147,7 +147,7 @@ func TestForgottenPositionsRunNothingAgain(t *testing.T) {
 		})
 		time.Sleep(6 * 24 * time.Hour)
 		x.start()
-		x.await("all are read again", time.Minute, end)
+		x.await("all records are reread", time.Minute, end)
 		x.once(1000)
 	})
 }

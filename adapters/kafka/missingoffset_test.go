@@ -36,10 +36,10 @@ func TestPartitionResumesAfterARejectionOfItsOffset(t *testing.T) {
 				time.Sleep(lasts)
 				h := w.worker.Health()
 				if lasts > time.Minute && (h.Ready() || !errors.Is(h.ReceiveErr, kerr.TopicAuthorizationFailed)) {
-					t.Errorf("got %v, want a worker that is not ready, and says why", h.ReceiveErr)
+					t.Errorf("got %v, want an unready worker that reports the authorization error", h.ReceiveErr)
 				}
 				if !h.Live() || x.ran()["p0-0"] != 0 || lasts > time.Minute && x.committed()[1] != 1 {
-					t.Errorf("got %v and the effects %v, want only the other partition to go on", h.Stalled, x.ran())
+					t.Errorf("got %v and the effects %v, want only the other partition to advance", h.Stalled, x.ran())
 				}
 				end()
 				x.await("the record has run", time.Minute, func() bool { return x.committed()[0] == 1 })
@@ -73,13 +73,13 @@ func TestRejectedOffsetInARebalanceStopsOnlyTheNewPartition(t *testing.T) {
 				time.Sleep(time.Minute)
 				x.batch(0, 1, 5)
 				x.batch(1, 1, 5)
-				x.await("its own partition goes on", time.Minute, func() bool { return x.committed()[mine] == 5 })
+				x.await("the old partition advances", time.Minute, func() bool { return x.committed()[mine] == 5 })
 				x.once(10)
 				end()
-				x.await("the new partition goes on", time.Minute, func() bool { return x.committed()[1-mine] == 10 })
+				x.await("the new partition advances", time.Minute, func() bool { return x.committed()[1-mine] == 10 })
 				stays.stop()
 				if len(x.events) != 15 {
-					t.Errorf("got %d deliveries, want 15: the partition starts at its commit", len(x.events))
+					t.Errorf("got %d deliveries, want 15: the partition should resume at its commit", len(x.events))
 				}
 			})
 		})

@@ -69,7 +69,7 @@ func TestServerRebalanceBehindAMillionFinishedRecords(t *testing.T) {
 		if m := receive(t, next); string(m.RecordKey) != want {
 			t.Fatalf("got %s again, want the %s record", m.ID, want)
 		}
-		t.Logf("the %s record came %v after the old owner began to stop", want, time.Since(began))
+		t.Logf("the %s record arrived %v after the old owner began shutting down", want, time.Since(began))
 	}
 }
 

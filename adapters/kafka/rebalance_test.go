@@ -43,7 +43,7 @@ func TestPositionStopsAtWhatIsNotDone(t *testing.T) {
 		x.await("the others are done", time.Minute, func() bool { return len(x.ran()) == 9 && x.committed()[0] == 4 })
 		time.Sleep(5 * time.Second)
 		if got := x.committed()[0]; got != 4 {
-			t.Errorf("%d is committed while 4 is not done", got)
+			t.Errorf("got committed offset %d, want 4 because record 4 is unfinished", got)
 		}
 		first.kill()
 		x.start()
@@ -67,7 +67,7 @@ func TestRebalanceWhileHandlersRun(t *testing.T) {
 				select {
 				case <-time.After(90 * time.Second):
 				case <-ctx.Done():
-					t.Errorf("the handler of %s was cut off: %v", op.Key().ID, context.Cause(ctx))
+					t.Errorf("the handler for %s was canceled: %v", op.Key().ID, context.Cause(ctx))
 				}
 			default:
 				<-time.After(10 * time.Millisecond)
@@ -77,12 +77,12 @@ func TestRebalanceWhileHandlersRun(t *testing.T) {
 		x.start()
 		x.jobs(0, 20)
 		x.jobs(1, 20)
-		x.await("both are stuck", time.Minute, func() bool { return len(x.ran()) >= 6 })
+		x.await("both handlers are stuck", time.Minute, func() bool { return len(x.ran()) >= 6 })
 		x.start()
 		x.await("all are done", 10*time.Minute, func() bool { c := x.committed(); return c[0] == 20 && c[1] == 20 })
 		x.once(40)
 		if g := x.GroupInfo("g"); len(g.Members) != 2 || g.Members[0].NumAssigned() != 1 {
-			t.Errorf("got group %+v, want a partition for each", g)
+			t.Errorf("got group %+v, want two members with one partition each", g)
 		}
 	})
 }
@@ -170,7 +170,7 @@ func runChaos(t *testing.T, seed uint64, options []kgo.Opt) {
 	})
 	x.once(partitions * batches * each)
 	if commits() == 0 {
-		t.Error("no commit was seen: whose they are was not looked at")
+		t.Error("no commits were observed, so partition ownership was never checked")
 	}
 }
 

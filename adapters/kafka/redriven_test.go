@@ -32,7 +32,7 @@ func TestCloseCountsTheRedrivenLettersThatComeAgain(t *testing.T) {
 			again := len(takeAll(t, s)) - stay
 			if (again == 0) != (limit == 4096) || (again == 0) != (err == nil) ||
 				err != nil && !strings.Contains(err.Error(), fmt.Sprintf(" %d of the dead letters", again)) {
-				t.Errorf("limit %d: got %v, and %d dead letters again", limit, err, again)
+				t.Errorf("limit %d: Close returned %v, and %d dead letters were redelivered", limit, err, again)
 			}
 		})
 	}
@@ -50,7 +50,7 @@ func TestCloseFailsAfterARedriveIfTheBrokerIsSilent(t *testing.T) {
 			t.Fatal(err)
 		}
 		if s.Close(t.Context()) == nil {
-			t.Error("got no error, want to hear that the dead letter may come again")
+			t.Error("got no error, want one reporting that the dead letter may be redelivered")
 		}
 	})
 }

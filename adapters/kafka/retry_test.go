@@ -38,7 +38,7 @@ func TestRetryTopic(t *testing.T) {
 				x.handle = func(_ context.Context, op *dedupe.Operation, m *queue.Message) error {
 					id := op.Key().ID
 					if was := ids[id]; was != "" && was != m.ID {
-						t.Errorf("%s comes again as %s, want %s", id, m.ID, was)
+						t.Errorf("%s was redelivered with ID %s, want %s", id, m.ID, was)
 					}
 					ids[id] = m.ID
 					if wait[id] > 0 && op.Attempt() == 1 {
@@ -48,7 +48,7 @@ func TestRetryTopic(t *testing.T) {
 				}
 				w, start := x.start(), time.Now()
 				x.hot(0, 10, 1)
-				x.await("the others are done", 15*time.Second, func() bool {
+				x.await("the other jobs are done", 15*time.Second, func() bool {
 					return len(x.ran()) == 8 && x.committed()[0] == 10
 				})
 				w.stop()
@@ -81,13 +81,13 @@ func TestRetryTopicKnowsWhoseAndWhence(t *testing.T) {
 		x.start()
 		x.produce(job("k", "bad", 0))
 		time.Sleep(10 * time.Minute)
-		x.await("both groups give it up", 10*time.Second, func() bool {
+		x.await("both groups dead-letter the record", 10*time.Second, func() bool {
 			return x.PartitionInfo("dead", 0).HighWatermark == 2
 		})
 		for _, r := range x.dead() {
 			at := header(r, deadletter.AttributeSource)
 			if at != "jobs/0/0" || header(r, deadletter.AttributeReason) != deadletter.Exhausted {
-				t.Errorf("got a dead letter of %s as %s", at, header(r, deadletter.AttributeReason))
+				t.Errorf("got a dead letter from %s with reason %s", at, header(r, deadletter.AttributeReason))
 			}
 		}
 		copies, err := x.read(t.Context(), "retry")
@@ -99,7 +99,7 @@ func TestRetryTopicKnowsWhoseAndWhence(t *testing.T) {
 			groups[header(r, deadletter.AttributeGroup)]++
 		}
 		if groups["g"] != 1 || groups["other"] != 1 {
-			t.Errorf("got copies of groups %v, want one of each", groups)
+			t.Errorf("got retry records per group %v, want one for each group", groups)
 		}
 	})
 }
@@ -124,7 +124,7 @@ func TestRetryTopicKeepsTheIdentityOfARedrivenRecord(t *testing.T) {
 		r := job("k", "back", 0)
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: "Claimonce-Identity", Value: []byte(identity)})
 		x.produce(r)
-		x.await("it is done", 3*time.Minute, func() bool { return x.ran()["back"] == 1 })
+		x.await("the job is done", 3*time.Minute, func() bool { return x.ran()["back"] == 1 })
 	})
 }
 
@@ -138,7 +138,7 @@ func TestRetryTopicStandsStillWhenItIsDue(t *testing.T) {
 		start, told := time.Now(), 0
 		x.kafka.Logger = onStall(func(p stall) {
 			if told++; p.Topic != "retry" || time.Since(start) < 65*time.Minute {
-				t.Errorf("told of %+v after %v", p, time.Since(start))
+				t.Errorf("unexpected stall warning %+v after %v", p, time.Since(start))
 			}
 		})
 		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
@@ -153,7 +153,7 @@ func TestRetryTopicStandsStillWhenItIsDue(t *testing.T) {
 		x.once(1)
 		w.stop() // it tells no more
 		if told != 1 {
-			t.Errorf("told %d times, want once", told)
+			t.Errorf("got %d stall warnings, want 1", told)
 		}
 	})
 }
@@ -172,7 +172,7 @@ func TestRetryTopicTakesWhatNamesNoGroup(t *testing.T) {
 		})
 		x.kafka.Topic = "jobs" // Produce directly to the Retry topic.
 		x.produce(r)
-		x.await("it is done", time.Minute, func() bool { return x.committed()[0] == 1 })
+		x.await("the job is done", time.Minute, func() bool { return x.committed()[0] == 1 })
 		x.once(1)
 	})
 }
@@ -199,12 +199,12 @@ func TestRetryTopicThatIsFull(t *testing.T) {
 			late[i] = job(fmt.Sprint(i), fmt.Sprintf("late%d", i), 0)
 		}
 		x.produce(late...)
-		x.await("all wait", 5*time.Minute, func() bool { return x.committed()[0] == 300 })
+		x.await("all jobs are in the Retry topic", 5*time.Minute, func() bool { return x.committed()[0] == 300 })
 		time.Sleep(time.Minute)
 		x.jobs(0, 200)
-		x.await("the others are done", 30*time.Second, func() bool { return x.committed()[0] == 500 })
+		x.await("the other jobs are done", 30*time.Second, func() bool { return x.committed()[0] == 500 })
 		if n := x.PartitionInfo("retry", 0).HighWatermark; n != 300 {
-			t.Errorf("%d records went to the Retry topic, want the 300 that wait for long", n)
+			t.Errorf("%d records went to the Retry topic, want only the 300 with a long delay", n)
 		}
 		time.Sleep(time.Hour)
 		x.await("all are done", time.Minute, func() bool { return len(x.ran()) == 500 })
@@ -244,7 +244,7 @@ func TestRecordThatWaitsForADeployKeepsItsPlace(t *testing.T) {
 		x.start()
 		time.Sleep(2 * time.Minute)
 		if x.ran()["second"] > 0 {
-			t.Error("the second record of the key has passed the first")
+			t.Error("the second record overtook an earlier record with the same key")
 		}
 	})
 }
@@ -265,7 +265,7 @@ func TestRecordsWithoutAKeyWaitForADeployInTheRetryTopic(t *testing.T) {
 		x.start()
 		time.Sleep(2 * time.Minute)
 		if x.ran()["known"] != 1 {
-			t.Error("records of an unknown type have filled the memory, and hold up a known one")
+			t.Error("records of an unknown type filled the buffer and blocked a record of a known type")
 		}
 	})
 }
@@ -309,7 +309,7 @@ func TestUnknownTypesHoldTheirKeyForHalfAnHourInAll(t *testing.T) {
 			t.Errorf("after 29 minutes: got the effects %v and %d dead letters, want only the other key's job",
 				ran, len(x.dead()))
 		}
-		x.await("the key goes on", 2*time.Minute, func() bool { return x.ran()["behind"] == 1 })
+		x.await("the key is unblocked", 2*time.Minute, func() bool { return x.ran()["behind"] == 1 })
 		x.once(2)
 		deadLetters := x.dead()
 		if len(deadLetters) != unknown {
@@ -359,7 +359,7 @@ func TestDelaySurvivesItsWorker(t *testing.T) {
 				time.Sleep(time.Until(opens) + 2*time.Second)
 				x.once(5)
 				if got := early.Load(); got != 4 {
-					t.Errorf("got %d attempts before the delay ended, want the first of each of 4 jobs", got)
+					t.Errorf("got %d attempts before the delay ended, want one for each of the 4 jobs", got)
 				}
 			})
 		})
@@ -388,7 +388,7 @@ func TestRetryAfterOfYearsBlocksAKeyForTwelveHours(t *testing.T) {
 		if got := x.ran(); len(got) != 0 {
 			t.Errorf("got the runs %v before 12 hours, want none", got)
 		}
-		x.await("the key goes on", time.Minute, func() bool { return len(x.ran()) == 2 })
+		x.await("the key is unblocked", time.Minute, func() bool { return len(x.ran()) == 2 })
 	})
 }
 
@@ -408,10 +408,10 @@ func TestForgedDueTimeHidesNoRecord(t *testing.T) {
 		x.start()
 		time.Sleep(time.Minute)
 		if got := x.ran(); got["forged"] != 1 || got["fast-clock"] != 0 {
-			t.Errorf("got the runs %v, want only that of the forged record", got)
+			t.Errorf("got the runs %v, want only the forged record to have run", got)
 		}
 		if got := time.Until(kafka.CredibleDue(time.Now().Add(dueIn["fast-clock"]))); got != 12*time.Hour {
-			t.Errorf("a fast clock's record: got a wait of %v, want 12h", got)
+			t.Errorf("record from a producer with a fast clock: got a delay of %v, want 12h", got)
 		}
 	})
 }
@@ -436,6 +436,6 @@ func TestStrayRetryWithTheLongestDelayStillWaitsForTheDeploy(t *testing.T) {
 		if got := len(x.dead()); got != 0 {
 			t.Errorf("got %d dead letters, want none until 30 minutes after the retry was due", got)
 		}
-		x.await("the retry is dead", 5*time.Minute, func() bool { return len(x.dead()) == 1 })
+		x.await("the retry is dead-lettered", 5*time.Minute, func() bool { return len(x.dead()) == 1 })
 	})
 }

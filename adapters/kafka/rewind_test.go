@@ -54,7 +54,7 @@ func TestTruncationKeepsTheUnfinishedRecordsBeforeIt(t *testing.T) {
 		time.Sleep(time.Minute)
 		wantDeliveries(t, s, how, 1, 4, 5)
 		if got := x.committed()[0]; got != 1 {
-			t.Errorf("got the position %d, want 1: that record is not done", got)
+			t.Errorf("got committed offset %d, want 1 because record 1 is unfinished", got)
 		}
 	})
 }

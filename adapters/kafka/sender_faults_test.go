@@ -45,7 +45,7 @@ func TestSenderKeepsOrderOfAGroup(t *testing.T) {
 			outboxMessage("b", "g", 2), outboxMessage("a", "g", 3), outboxMessage("b", "g", 4))
 		fault := x.reject("a", "body 1", kerr.PolicyViolation)
 		if err := x.Send(t.Context(), all); !errors.Is(err, queue.ErrMisconfigured) {
-			t.Errorf("got %v of what was rejected, want ErrMisconfigured", err)
+			t.Errorf("got %v for a rejected message, want ErrMisconfigured", err)
 		}
 		fault.Remove()
 		x.wantSent("a", "body 0") // Nothing after the rejected message was sent.
@@ -74,7 +74,7 @@ func TestSenderSaysWhatToDo(t *testing.T) {
 			prepare(x)
 			err := x.Send(t.Context(), outboxBatch(outboxMessage("a", "", 0)))
 			if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), want) {
-				t.Errorf("got %v, want ErrMisconfigured that says %q", err, want)
+				t.Errorf("got %v, want ErrMisconfigured containing %q", err, want)
 			}
 		})
 	}
@@ -135,8 +135,8 @@ func TestSenderEndsWithItsContext(t *testing.T) {
 					took := time.Since(start)
 					if !errors.Is(err, context.DeadlineExceeded) || took > min(limit, 20*time.Second) {
 						t.Errorf(
-							"mute %v, known %v: got %v after %v, want the end of the context after %v, "+
-								"and 20 s at most", key, known, err, took, limit)
+							"mute %v, known %v: got %v after %v, want DeadlineExceeded after %v, "+
+								"or 20s if that is sooner", key, known, err, took, limit)
 					}
 				}
 			})
@@ -179,12 +179,12 @@ func TestSenderOutlivesAnothersContext(t *testing.T) {
 		patient := make(chan error, 1)
 		go func() { patient <- x.Send(t.Context(), outboxBatch(outboxMessage("a", "", 1))) }()
 		if err := <-over; !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v, want the end of the context", err)
+			t.Errorf("got %v, want DeadlineExceeded", err)
 		}
 		time.Sleep(5 * time.Second)
 		fault.Remove()
 		if err := <-patient; err != nil {
-			t.Errorf("got %v of a message whose context goes on", err)
+			t.Errorf("got %v for a message whose context has not expired", err)
 		}
 	})
 }
@@ -211,7 +211,7 @@ func TestSenderTellsARejectedMessageFromItsCompany(t *testing.T) {
 		}
 		for n, result := range results {
 			if err := <-result; (err != nil) != (n == 2) || err != nil && !errors.Is(err, kerr.MessageTooLarge) {
-				t.Errorf("message %d: got %v, want an error of the large one alone", n, err)
+				t.Errorf("message %d: got %v, want an error only for the oversized message", n, err)
 			}
 		}
 	})
@@ -229,13 +229,13 @@ func TestSenderClosesWhenAllHasArrived(t *testing.T) {
 			t.Error(err)
 		}
 		if err := <-sent; err != nil {
-			t.Errorf("got %v of what was on its way", err)
+			t.Errorf("got %v for a message that was in flight during Close", err)
 		}
 		if err := x.Send(t.Context(), outboxBatch(outboxMessage("a", "", 1))); !errors.Is(err, kgo.ErrClientClosed) {
-			t.Errorf("got %v after Close, want that it is closed", err)
+			t.Errorf("got %v after Close, want ErrClientClosed", err)
 		}
 		if err := x.Close(t.Context()); err != nil {
-			t.Errorf("closed again: %v", err)
+			t.Errorf("second Close: %v", err)
 		}
 		x.wantSent("a", "body 0")
 	})
@@ -252,10 +252,10 @@ func TestSenderClosesWithItsContext(t *testing.T) {
 		defer cancel()
 		start := time.Now()
 		if err := x.Close(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != 3*time.Second {
-			t.Errorf("got %v after %v, want the end of the context after 3 s", err, time.Since(start))
+			t.Errorf("got %v after %v, want DeadlineExceeded after 3 s", err, time.Since(start))
 		}
 		if err := <-sent; err == nil {
-			t.Error("got no error of what has not arrived")
+			t.Error("got no error for a message that was never delivered")
 		}
 	})
 }
@@ -276,7 +276,7 @@ func TestSenderTellsOfAWrongPassword(t *testing.T) {
 		atStart, later := s.CheckAtStartup(t.Context()), s.Send(t.Context(), outboxBatch(outboxMessage("a", "", 0)))
 		for _, err := range []error{atStart, later} {
 			if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), "password") {
-				t.Errorf("got %v, want ErrMisconfigured that tells of the password", err)
+				t.Errorf("got %v, want ErrMisconfigured that mentions the password", err)
 			}
 		}
 	}, kfake.EnableSASL(), kfake.Superuser("PLAIN", "me", "right"))

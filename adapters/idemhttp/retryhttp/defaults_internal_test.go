@@ -26,7 +26,7 @@ func TestDocumentedTransportDefaultsAreApplied(t *testing.T) {
 	}
 	for field, value := range reflect.ValueOf(applied).Elem().Fields() {
 		if value.CanInt() && !strings.Contains(table, fmt.Sprintf("|%s%s|%v|", field.Name, field.Type, value)) {
-			t.Errorf("%s defaults to %v; say so in its comment, and run make golden", field.Name, value)
+			t.Errorf("%s defaults to %v; document that in its comment and run make golden", field.Name, value)
 		}
 	}
 }

@@ -228,14 +228,14 @@ func TestFullJitterGrowsOnTopOfRetryAfter(t *testing.T) {
 			for i, limit := range []float64{1, 2, 4, 8, 10} {
 				pause := s.times[i+1].Sub(s.times[i]).Seconds() - 1
 				if pause < 0 || pause >= limit {
-					t.Fatalf("pause %d: got %v s, want 0 to %v s", i, pause, limit)
+					t.Fatalf("delay %d: got %v s, want 0 to %v s", i, pause, limit)
 				}
 				quarters[i][int(4*pause/limit)] = true
 			}
 		}
 		for i, got := range quarters {
 			if got != [4]bool{true, true, true, true} {
-				t.Errorf("pause %d: got the quarters %v, want all", i, got)
+				t.Errorf("delay %d: quarters of the range hit = %v, want all four", i, got)
 			}
 		}
 	})
@@ -248,7 +248,7 @@ func TestNoWaitBeyondTheDeadline(t *testing.T) {
 		defer cancel()
 		got := newScript(t, "429|Retry-After: 2|{}").post(ctx, retryhttp.Transport{})
 		if got != (outcome{status: 429, body: "{}"}) || ctx.Err() != nil {
-			t.Errorf("got %+v and %v, want the 429 at once", got, ctx.Err())
+			t.Errorf("got %+v and %v, want the 429 without waiting", got, ctx.Err())
 		}
 	})
 }
