@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// handleAll passes all visible messages to HandleBatch. The bubble fails the test if a goroutine is left.
+// handleAll passes all visible messages to HandleBatch. If a goroutine leaks, the synctest bubble fails the test.
 func (h *harness) handleAll(ctx context.Context, c *consumer.Consumer) []consumer.Event {
 	h.T.Helper()
 	msgs, _, _ := h.Queue.TakeVisible(1000)
@@ -109,7 +109,7 @@ func TestHandleBatchRecordsOutcomesAfterItsContextEnds(t *testing.T) {
 			return "", ctx.Err()
 		}
 		h.Queue.Send(message("paid", `{}`), message("cut", `{}`), message("deaf", `{}`))
-		ctx, cancel := context.WithCancel(t.Context()) // A deadline would be the handlers' timeout.
+		ctx, cancel := context.WithCancel(t.Context()) // Avoid a deadline, which would act as the handler timeout.
 		defer time.AfterFunc(time.Second, cancel).Stop()
 		wantDispositions(t, h.handleAll(ctx, h.NewConsumer()), "acked nacked abandoned")
 		h.WantState("paid", store.StateCompleted)
@@ -132,7 +132,8 @@ func TestHandleBatchTouchesNothingIfAMessageIsNil(t *testing.T) {
 	})
 }
 
-// Untouched messages would use up a receive with each visibility timeout, before anybody has fixed the configuration.
+// If the messages were not nacked with a delay, they would use up one receive per visibility timeout until someone
+// fixed the configuration.
 func TestHandleBatchNacksAfterAFailedCheckAndFailsOnlyIfAnOperatorMustAct(t *testing.T) {
 	t.Parallel()
 	for cause, wantErr := range map[error]error{dedupe.ErrMisconfigured: dedupe.ErrMisconfigured, errBroken: nil} {
@@ -181,7 +182,7 @@ func TestHandleBatchNamesAHandlerThatStillRuns(t *testing.T) {
 	}
 }
 
-// With maxReceiveCount 5, a sixth delivery would be a dead letter.
+// With a maxReceiveCount of 5, SQS would dead-letter the message instead of delivering it a sixth time.
 func TestHandleBatchOutlastsAnHourWithoutTheStoreInFiveDeliveries(t *testing.T) {
 	t.Parallel()
 	for name, breakStore := range map[string]func(*workertest.Store){
@@ -210,7 +211,8 @@ func TestHandleBatchOutlastsAnHourWithoutTheStoreInFiveDeliveries(t *testing.T) 
 	}
 }
 
-// After ctx has ended, the messages could only be requeued at once. Their visibility timeout lasts longer.
+// Once ctx is done, messages can only be requeued without a delay. Leaving them untouched keeps them hidden for longer,
+// until their visibility timeout expires.
 func TestHandleBatchTouchesNothingIfItsContextEndsDuringTheCheck(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
@@ -243,8 +245,8 @@ func TestHandleBatchTellsAHangingStoreFromAShortDeadline(t *testing.T) {
 	}
 }
 
-// A handler that the deadline cuts off leaves an unknown outcome, so a batch keeps more time in reserve
-// than a stop does.
+// Interrupting a handler at the deadline leaves its outcome unknown, so HandleBatch reserves more time for running
+// handlers than a shutdown does.
 func TestBatchStartsNothingInItsLastTwentyFiveSeconds(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {

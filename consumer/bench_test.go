@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// endless makes messages as fast as they are taken.
+// endless is a source that generates up to limit messages, as fast as they are received.
 type endless struct {
 	n, limit int
 	acked    chan struct{}
@@ -43,8 +43,8 @@ func (e *endless) Receive(ctx context.Context, limit int) ([]*queue.Message, err
 	return all, nil
 }
 
-// Settle implements [queue.Source]. What is done is forgotten: a heap full of records would make the collector's work
-// most of what is measured.
+// Settle implements [queue.Source]. It deletes the message's record, because with a heap full of records the benchmark
+// would mostly measure garbage collection.
 func (e *endless) Settle(_ context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
 	if d.Disposition != queue.Acked {
 		return false, errors.New("no message of this benchmark comes back")
@@ -106,13 +106,13 @@ func byHand(ctx context.Context, src *endless, records store.Store, m *queue.Mes
 	return ackErr
 }
 
-// What a message costs beside its source and its store.
+// BenchmarkMessage measures the consumer's overhead per message, using an in-memory source and store.
 func BenchmarkMessage(b *testing.B) {
 	store := memstore.New()
 	src := &endless{limit: b.N, acked: make(chan struct{}, 100), store: store}
 	w, err := workertest.NewConsumer("pay", src, store,
 		consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) { return "ok", nil }),
-		// Under Lookup it would warn each time that no step has run.
+		// With Lookup, the worker would warn for every message that the handler ran no steps.
 		consumer.Config{Recovery: dedupe.AtLeastOnce(), Workers: 64})
 	if err != nil {
 		b.Fatal(err)
@@ -132,7 +132,8 @@ func BenchmarkMessage(b *testing.B) {
 	}
 }
 
-// What a message takes in memory while its handler runs, its record in the store included; heap and stacks.
+// BenchmarkInFlight measures the heap and stack memory that a message uses while its handler is running, including its
+// record in the store.
 func BenchmarkInFlight(b *testing.B) {
 	const messages = 10_000
 	for range b.N {

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// settlementSpy passes on each settlement.
+// settlementSpy wraps a source and reports each settlement on a channel.
 type settlementSpy struct {
 	queue.Source
 
@@ -32,7 +32,7 @@ func TestRepeatedCrashIsNackedWithTheBackoffOfItsAttempt(t *testing.T) {
 				if lookup {
 					h.UseLookup(workertest.FixedLookup(false, nil))
 				}
-				h.Config.Backoff = 20 * time.Minute // The second attempt's is 20 to 40 minutes.
+				h.Config.Backoff = 20 * time.Minute // The backoff after the second attempt is 20 to 40 minutes.
 				h.Config.MaxBackoff = time.Hour
 				h.Handle = workertest.SingleStepHandler(workertest.SlowHandler(time.Second))
 				h.Queue.Send(message("k", `{"amount":1}`))
@@ -61,8 +61,8 @@ func TestRepeatedCrashIsNackedWithTheBackoffOfItsAttempt(t *testing.T) {
 	}
 }
 
-// crashedTwice runs the queue's message. It returns the record as if that run had been the second in a row to die in
-// its step.
+// crashedTwice runs the queued message and returns a snapshot of its record, modified to look as if two consecutive
+// attempts had crashed during the step.
 func (h *harness) crashedTwice(id string) store.Record {
 	w := h.StartWorker()
 	elapse(time.Second / 2)

@@ -35,7 +35,8 @@ func (h *harness) wantSays(line string, want ...string) {
 	}
 }
 
-// An operation stays listed until it ends. While it runs again, nobody must be told to resolve it.
+// An operation stays on the attention list until it finishes, but the CLI must not tell the operator to resolve it
+// while it is being retried.
 func TestARetryNeedsNoAttention(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		const underWay, list, inspect = "running again", "list", "inspect 4:acme6:refundorder-1"
@@ -57,13 +58,12 @@ func TestARetryNeedsNoAttention(t *testing.T) {
 		if err == nil {
 			t.Fatal("got no error")
 		}
-		time.Sleep(25 * time.Hour) // nobody came
+		time.Sleep(25 * time.Hour) // No further attempt is made during this time.
 		h.wantSays(list, "permanently down")
 		h.wantSays(inspect, "claimonce terminate")
 	})
 }
 
-// An operator who lets an operation run again hears when that will be.
 func TestAllowRetrySaysWhenItRuns(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		h.leave("order-1", true, errReset)
@@ -75,7 +75,8 @@ func TestAllowRetrySaysWhenItRuns(t *testing.T) {
 	})
 }
 
-// A second decline is a clear failure again. A decline after an unknown outcome is not, and the operator is told why.
+// If a declined operation is retried and declined again, it is still a definite failure. If the decline follows an
+// unknown outcome, however, the operation stays unknown, and the CLI explains why.
 func TestASecondDeclineIsExplained(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		s := openShop(h)
@@ -102,7 +103,7 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 	})
 }
 
-// An allowed retry begins a new series of attempts. Its first must not be shown as the only one.
+// allow-retry resets the attempt count, so inspect must make clear that there were attempts before the reset.
 func TestInspectNamesNoSecondAttemptTheFirst(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		h.leave("order-1", true, errReset)
@@ -127,7 +128,7 @@ func TestAResultFromEchoIsShownAsItIs(t *testing.T) {
 	})
 }
 
-// recordNamed builds a record from the words of its name.
+// recordNamed builds a record in the state with the given display name, which has the form "state" or "state, cause".
 func recordNamed(name string, key dedupe.Key) store.Record {
 	now := time.Now()
 	rec := store.Record{
@@ -181,7 +182,7 @@ func recordNamed(name string, key dedupe.Key) store.Record {
 	return withDerivedState(rec, state)
 }
 
-// withDerivedState completes a record whose state has no stored counterpart.
+// withDerivedState fills in rec for the states that are derived from other fields rather than stored directly.
 func withDerivedState(rec store.Record, state string) store.Record {
 	switch state {
 	case "exhausted":
@@ -230,7 +231,7 @@ func TestAStateHasOneNameInTheDocsOnTheCommandLineAndInTheConsole(t *testing.T) 
 	})
 }
 
-// payUnder makes one attempt, whose only step returns outcome.
+// payUnder runs one attempt with the given recovery. The handler has a single step, which returns outcome.
 func (h *harness) payUnder(recovery dedupe.Recovery, id string, outcome error) {
 	pay := func(context.Context, string) (string, error) { return "re_1", outcome }
 	_, _ = dedupe.Do(h.t.Context(), h.dedupeClient(dedupe.Config{}), keyOf(id), []byte(`{}`), recovery,
@@ -271,7 +272,7 @@ func TestInspectNamesTheRecoveryOfTheLastClaim(t *testing.T) {
 	onCall(t, func(_ *testing.T, h *harness) {
 		h.payUnder(dedupe.AtLeastOnce(), "order-1", dedupe.NotCommitted(errReset))
 		h.payUnder(dedupe.SameKey(day), "order-1", nil)
-		h.payUnder(dedupe.AtMostOnce(), "order-1", nil) // A duplicate claims nothing.
+		h.payUnder(dedupe.AtMostOnce(), "order-1", nil) // This is a duplicate, so it does not claim the record.
 		h.wantSays("inspect order-1 -o refund -t acme", "  SameKey\n")
 	})
 }

@@ -18,7 +18,8 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// A securedCluster has one dead letter, and a user ann without any ACL.
+// A securedCluster is a fake Kafka cluster with SASL and ACLs enabled. It starts with one dead letter and a user, ann,
+// who has no permissions.
 type securedCluster struct {
 	*harness
 
@@ -37,7 +38,7 @@ func openSecuredCluster(h *harness) securedCluster {
 	return securedCluster{h, kadm.NewClient(client), onKafka + "localhost:9092 --sasl-user ann"}
 }
 
-// grant allows ann the operations on the topic and the group with this name.
+// grant allows ann to perform the given operations on the named topic and on the consumer group of the same name.
 func (c securedCluster) grant(name string, operations ...kadm.ACLOperation) {
 	c.t.Helper()
 	acls := kadm.NewACLs().Topics(name).Groups(name).Operations(operations...)

@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// openTopics starts a Kafka in the process. The client reads the first topic.
+// openTopics starts an in-process Kafka cluster with the given topics. The returned client consumes the first one.
 func openTopics(h *harness, topics ...string) (client *kgo.Client, brokers string) {
 	h.t.Helper()
 	return openCluster(h, []kfake.Opt{kfake.SeedTopics(1, topics...)}, kgo.ConsumeTopics(topics[0]))
@@ -45,7 +45,7 @@ func openCluster(h *harness, server []kfake.Opt, opts ...kgo.Opt) (client *kgo.C
 	return client, brokers
 }
 
-// Dead letters of Kafka go back to their topic once, however often the command is run.
+// A Kafka dead letter is sent back to its topic only once, no matter how many times the command is run.
 func TestRedriveOnKafka(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		client, brokers := openTopics(h, "refunds", "refunds.dead")
@@ -69,7 +69,7 @@ func TestRedriveOnKafka(t *testing.T) {
 			t.Errorf("got %s, want one warning about the topic's other groups", out)
 		}
 		for range 2 {
-			h.does(line+" --yes", exitRejected) // one stays
+			h.does(line+" --yes", exitRejected) // The malformed message is skipped.
 		}
 		h.wantRedriven(client, "order-1")
 		h.does(line+" --invalid --yes", 0)
@@ -98,7 +98,7 @@ func (h *harness) wantRedriven(client *kgo.Client, id string) {
 	}
 }
 
-// sharedDLQ are the dead letters of the topics eu, us and gone, in one dead-letter topic.
+// sharedDLQ is a fixture with a single dead-letter topic that holds messages from the topics "eu", "us" and "gone".
 type sharedDLQ struct {
 	*harness
 
@@ -206,7 +206,7 @@ func TestRedriveWarnsOfATombstone(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		client, brokers := openTopics(h, "customers", "refunds.dead")
 		reason := kgo.RecordHeader{Key: deadletter.AttributeReason, Value: []byte(deadletter.MissingKey)}
-		for _, value := range [][]byte{nil, {}} { // An empty value is no tombstone.
+		for _, value := range [][]byte{nil, {}} { // Only a nil value is a tombstone; an empty one is not.
 			deadLetter := &kgo.Record{
 				Topic: "refunds.dead", Key: []byte("ann"), Value: value, Headers: []kgo.RecordHeader{reason},
 			}
@@ -224,7 +224,8 @@ func TestRedriveWarnsOfATombstone(t *testing.T) {
 	})
 }
 
-// produceDeadLetters writes n exhausted deadLetters, whose times are in another order than their offsets.
+// produceDeadLetters writes n dead letters with the reason Exhausted. Their timestamps are shuffled so that time order
+// differs from offset order.
 func (h *harness) produceDeadLetters(client *kgo.Client, n, size int) {
 	h.t.Helper()
 	deadLetters, value := make([]*kgo.Record, n), make([]byte, size)
@@ -245,7 +246,7 @@ func TestRedriveOnKafkaPassesALetterThatStays(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		deadLetters := 500
 		if basetest.Long {
-			deadLetters = 20_000 // Even this many must fit into the commit's metadata.
+			deadLetters = 20_000 // Even at this volume, the progress must fit in the offset commit's metadata.
 		}
 		h.store = memstore.New()
 		client, brokers := openTopics(h, "refunds", "refunds.dead")

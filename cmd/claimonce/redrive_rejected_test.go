@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// The redrive adds attributes, so a message of the queue's full size no longer fits.
+// A redrive adds attributes, which can push a message over the queue's size limit.
 func TestRedriveGoesOnAfterAMessageThatIsTooLargeExceptInItsGroup(t *testing.T) {
 	for suffix, want := range map[string][]string{"": {"other", "same"}, ".fifo": {"other"}} {
 		onCall(t, func(t *testing.T, h *harness) {
@@ -67,7 +67,7 @@ func TestRedriveOnKafkaGoesOnAfterARecordThatIsTooLargeExceptForItsKey(t *testin
 			t.Fatal(err)
 		}
 		var large []byte
-		for i := range int64(2000) { // A repeated text would fit once it is compressed.
+		for i := range int64(2000) { // Repetitive data would compress to below the size limit.
 			large = strconv.AppendInt(large, i, 10)
 		}
 		for _, m := range [][2]string{{"a", string(large)}, {"a", "same"}, {"b", "other"}} {
@@ -90,7 +90,8 @@ func TestRedriveOnKafkaGoesOnAfterARecordThatIsTooLargeExceptForItsKey(t *testin
 	})
 }
 
-// The tools guess that a queue has an SNS envelope. That must not block the raw messages of a worker without one.
+// The CLI has to guess whether messages are wrapped in an SNS envelope. Its guess must not prevent raw messages from
+// being redriven.
 func TestRedriveSendsRawAndWrappedDeadLettersAsTheyCame(t *testing.T) {
 	const notification = `{"Type":"Notification","TopicArn":"t","MessageId":"m","Message":"1",` +
 		`"MessageAttributes":{"Idempotency-Key":{"Type":"String","Value":"inside"}}}`

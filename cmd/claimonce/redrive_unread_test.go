@@ -67,7 +67,8 @@ func TestARedriveSendsWhatItCanReadAndFailsForTheRest(t *testing.T) {
 			b.Get("deadletters").Submit("Poll for messages")
 			s.addDeadLetter("order-1")
 			s.addDeadLetter("order-2")
-			h.wantSays("redrive order-1 --yes "+onSQS, "redriven to refunds: 1") // It has found its only key.
+			// This succeeds despite the held message because the only requested key was found.
+			h.wantSays("redrive order-1 --yes "+onSQS, "redriven to refunds: 1")
 			wantTexts(t, h.does("redrive --yes "+onSQS, exitRejected), "redriven to refunds: 1", "read 1 of about 2")
 
 			ctx, cancel := context.WithTimeout(t.Context(), sqsCountLag/2)
@@ -101,7 +102,7 @@ func TestTransactionMarkersAreNoUnreadDeadLetters(t *testing.T) {
 			h.produceDeadLetter(client, "order-1", deadletter.Exhausted)
 			basetest.Must(t, client.EndTransaction(t.Context(), end))
 		}
-		for range 2 { // The second run starts from a commit.
+		for range 2 { // The second run starts from a committed offset.
 			h.wantSays("dead-letters "+onKafka+brokers, "1 to redrive")
 		}
 	})

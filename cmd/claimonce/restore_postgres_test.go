@@ -27,15 +27,16 @@ const (
 	noteStep = "credit-note"
 	payStep  = "pay-back"
 
-	severalSteps = "### If the handler has several steps" // The guide has another compare command under this heading.
+	// Under this heading, the guide shows a different compare command.
+	severalSteps = "### If the handler has several steps"
 )
 
-// A carelessBank books every request, whatever its key.
+// A carelessBank is a fake bank that does not deduplicate: it books every request, even if it has seen the key before.
 type carelessBank struct {
 	mu         sync.Mutex
-	statements map[string]string // by step
-	booked     map[string]int    // by order and step
-	sent       map[string]bool   // the producer's keys
+	statements map[string]string // CSV statement rows, keyed by step
+	booked     map[string]int    // number of bookings, keyed by order and step
+	sent       map[string]bool   // the keys that the producer sent
 }
 
 func (b *carelessBank) book(order, step, key string) (id string) {
@@ -51,14 +52,15 @@ func (b *carelessBank) book(order, step, key string) (id string) {
 	return id
 }
 
-// find is truthful, and so it knows only the keys that it is asked about.
+// find reports whether the queried downstream key was booked. It cannot see bookings made under any other key.
 func (b *carelessBank) find(_ context.Context, q reconcile.Query) (string, bool, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return "found", strings.Contains(b.statements[noteStep]+b.statements[payStep], q.DownstreamKey), nil
 }
 
-// A restoreDrill is a service with its own queue loop, and the operator who restores its database.
+// A restoreDrill simulates a service that runs its own queue loop, and an operator who restores its database from a
+// backup.
 type restoreDrill struct {
 	*harness
 
@@ -67,7 +69,7 @@ type restoreDrill struct {
 	dir    string
 }
 
-// stepFaults replace the bank's work for a step.
+// stepFaults maps a step name to a hook that runs before the bank is called. An error from the hook fails the step.
 type stepFaults map[string]func() error
 
 func failing(step string, err error) stepFaults {
@@ -101,7 +103,8 @@ func (d *restoreDrill) deliver(order string, faults stepFaults) {
 		})
 }
 
-// skipMaxLatency stands for an operator's wait until a search counts, because the drill runs in real time.
+// skipMaxLatency clears the record's MaxLatency. An operator would wait that long before trusting a search at the
+// provider, but this test runs in real time.
 func (d *restoreDrill) skipMaxLatency(order string) {
 	ctx, records := d.t.Context(), engine.FromClient(d.worker).Store()
 	rec, err := records.Load(ctx, refundKey(order))
@@ -114,7 +117,7 @@ func (d *restoreDrill) skipMaxLatency(order string) {
 	}
 }
 
-// traffic pays new orders until stop is called.
+// traffic processes new orders in the background until stop is called.
 func (d *restoreDrill) traffic() (stop func()) {
 	var workers sync.WaitGroup
 	var stopping atomic.Bool
@@ -131,7 +134,8 @@ func (d *restoreDrill) traffic() (stop func()) {
 	}
 }
 
-// loseRecords leaves an operation in each state, takes a backup, lets them all go on, and restores the backup.
+// loseRecords puts one operation in each state, takes a backup, lets the operations make further progress, and then
+// restores the backup.
 func (d *restoreDrill) loseRecords() {
 	unavailable := dedupe.NotCommitted(errReset)
 	d.deliver("completed", nil)
@@ -167,7 +171,7 @@ func (d *restoreDrill) loseRecords() {
 	d.endLeases()
 }
 
-// endLeases stands for the time that a real restore takes.
+// endLeases expires all leases, simulating the time that a real restore would take.
 func (d *restoreDrill) endLeases() {
 	d.wantState(refundKey("running"), store.StateInProgress)
 	for order := range d.bank.sent {
@@ -207,7 +211,7 @@ func (d *restoreDrill) read(path string) string {
 	return string(text)
 }
 
-// guideCommands returns the commands of the guide's shell blocks between two headings, except those for AWS.
+// guideCommands returns the shell commands between two headings of the restore guide, skipping the DynamoDB sections.
 func (d *restoreDrill) guideCommands(from, to string) (lines []string) {
 	_, text, _ := strings.Cut(d.read("../../docs/restore.md"), from)
 	text, _, _ = strings.Cut(text, to)
@@ -225,7 +229,7 @@ func (d *restoreDrill) guideCommands(from, to string) (lines []string) {
 	return lines
 }
 
-// shell runs one line of the guide in the drill's folder.
+// shell runs one command from the guide in the drill's directory.
 func (d *restoreDrill) shell(line string) (code int, stderr string) {
 	if script, ok := strings.CutPrefix(line, "bash "); ok {
 		d.runScript(d.read(filepath.Join(d.dir, script)))
@@ -255,7 +259,8 @@ func (d *restoreDrill) followGuide() {
 	var codes []int
 	paid := slices.Concat(d.guideCommands("## 1.", "## 3."), d.guideCommands(severalSteps, "## 5."))
 	failed := d.guideCommands("## 5.", "## Terraform")
-	for _, line := range slices.Concat(paid, paid[len(paid)-2:], failed, failed) { // It says to repeat each import.
+	// The guide instructs the operator to run each import a second time.
+	for _, line := range slices.Concat(paid, paid[len(paid)-2:], failed, failed) {
 		code, stderr := d.shell(line)
 		codes = append(codes, code)
 		if code == exitDiscrepancies {
@@ -263,13 +268,14 @@ func (d *restoreDrill) followGuide() {
 		}
 	}
 	want := []int{exitOK, exitDiscrepancies, exitRejected, exitRejected, exitOK, exitOK, exitOK}
-	want = append(want, exitRejected, exitOK, exitOK, exitOK) // for the failures
+	want = append(want, exitRejected, exitOK, exitOK, exitOK) // from importing the failed keys
 	if !slices.Equal(codes, want) {
 		d.t.Errorf("got the exit codes %v, want %v:\n%s", codes, want, d.log.String())
 	}
 }
 
-// resolvePartiallyPaid leaves a key to the worker only if its record shows the booked step as completed.
+// resolvePartiallyPaid books the missing step of each partially paid key manually and adds the key to paid.txt. It
+// skips a key only if its record shows the booked step as completed, in which case the worker can finish it.
 func (d *restoreDrill) resolvePartiallyPaid(report string) {
 	for line := range strings.Lines(report) {
 		cells := strings.Fields(line) // tenant, operation, key, hash, the booked step and the other step
@@ -285,7 +291,8 @@ func (d *restoreDrill) resolvePartiallyPaid(report string) {
 	}
 }
 
-// resendAll does the worst that advice can lead to: it lets every open operation run, and sends every message again.
+// resendAll simulates the worst case of an operator following the CLI's advice: it allows a retry of every operation
+// that has not completed and resends every message.
 func (d *restoreDrill) resendAll() {
 	for _, order := range slices.Sorted(maps.Keys(d.bank.sent)) {
 		d.skipMaxLatency(order)
@@ -316,7 +323,7 @@ func TestPostgresRestoreByTheGuidePaysNothingTwice(t *testing.T) {
 	d.loseRecords()
 	d.followGuide()
 	for _, order := range []string{"declined", "lost-declined"} {
-		d.deliver(order, nil) // A duplicate must not pay it. Only the retry that an operator allows below may.
+		d.deliver(order, nil) // A duplicate must not be paid until an operator allows a retry, below.
 		d.wantState(refundKey(order), store.StateTerminated)
 	}
 	d.resendAll()
@@ -356,7 +363,7 @@ func TestPostgresRestoreByTheGuideForACall(t *testing.T) {
 	d.wantState(refundKey("waiting"), store.StateAbsent)
 }
 
-// This shows that each of the drill's cases is a danger.
+// This is the control for the tests above: without the guide's steps, each of these orders really is paid twice.
 func TestPostgresRestoreWithoutTheGuidePaysTwice(t *testing.T) {
 	d := newRestoreDrill(t)
 	d.loseRecords()

@@ -16,7 +16,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// withMail makes the shop's refund a route with two types, and adds a route for mails.
+// withMail converts the configuration to use routes: one for refunds, which accepts two message types, and one for
+// mail.
 func withMail(c *consumer.Config) {
 	c.Routes = []consumer.Route{
 		{Operation: "refund", Types: []string{"refund", "order.refund"}, Handler: c.Handler, Recovery: c.Recovery},
@@ -81,7 +82,8 @@ func TestNoRecordIsReadForAMovedLetterWithoutAType(t *testing.T) {
 		s.overReceive()
 		s.wantSilence("redrive "+onSQS, "it is completed", "completed")
 		s.wantSilence("redrive --json "+onSQS, `"id"`, `"key_hash"`, `"operation"`)
-		s.wantSays("redrive --default-operation refund "+onSQS, "it is completed") // Then the operator has said so.
+		// The record is read once the operator specifies the operation.
+		s.wantSays("redrive --default-operation refund "+onSQS, "it is completed")
 		s.wantSays("redrive 4:acme6:refundorder-18 "+onSQS, "no dead letters")
 		s.wantSays("redrive 4:acme6:refundorder-17 --yes "+onSQS,
 			"redrive!", "acme    ?          order-17 ", "any operation on the queue", "add --default-operation",

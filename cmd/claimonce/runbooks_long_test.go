@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This runbook needs sh, grep and jq. The page has the commands for the booked payments. The others here retry the
-// rest, which is safe only because the drill's statement is complete.
+// This test requires sh, grep and jq. The guide supplies the commands that resolve the booked payments. The commands
+// added here retry the remaining payments, which is safe only because the test's bank statement is complete.
 func TestStatementRunbookResolvesUnknownPayments(t *testing.T) {
 	t.Parallel()
 	text := textBetween(t, "../../docs/reconciliation.md", "## Resolve unknown outcomes", "## Export")
@@ -57,7 +57,7 @@ func (d *drill) resolvesFromStatement(tenant string) {
 		d.t.Fatalf("%q: got exit %d, want 0\n%s", args, code, stderr)
 	}
 	d.own["unpaid.txt"] = d.linesFile("unpaid.txt", d.listsUnpaid(d.comparesAsJSON()))
-	d.types("allow-retry", exitRejected, "--apply") // It skips the late payment.
+	d.types("allow-retry", exitRejected, "--apply") // The late payment is skipped.
 	d.types("redrive", exitRejected, "--apply")
 	d.emptiesTheQueue()
 
@@ -70,7 +70,8 @@ func (d *drill) resolvesFromStatement(tenant string) {
 	basetest.WantEqual(d.t, "payments", d.payments, 4)
 }
 
-// Of the four refunds, early and late are paid although the statement lacks them.
+// leavesUnknownPaymentsAndAStatement creates four refunds with unknown outcomes and writes a bank statement. The
+// refunds "early" and "late" were paid but do not appear on the statement.
 func (d *drill) leavesUnknownPaymentsAndAStatement() {
 	leave := func(id string, response error) {
 		d.response = response
@@ -90,7 +91,7 @@ func (d *drill) leavesUnknownPaymentsAndAStatement() {
 	d.own["2026-06-03"] = time.Now().UTC().Format(time.DateOnly)
 }
 
-// comparesAsJSON leaves out the summary, which goes to standard error.
+// comparesAsJSON runs compare and returns its JSON output without the summary, which is written to standard error.
 func (d *drill) comparesAsJSON() string {
 	lines, _, _ := strings.Cut(d.sees("claimonce compare"), "Read ")
 	return lines
@@ -101,7 +102,7 @@ func (d *drill) listsUnpaid(report string) string {
 	return d.runsShell(inputs, "unpaid.txt", "rows=", "jq -nr")
 }
 
-// runsShell runs the runbook's lines that contain the parts, and returns the file that they write.
+// runsShell runs the runbook lines that match parts as a shell script, and returns the contents of the output file.
 func (d *drill) runsShell(inputs map[string]string, output string, parts ...string) string {
 	d.t.Helper()
 	dir := d.t.TempDir()

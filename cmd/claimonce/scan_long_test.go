@@ -17,12 +17,14 @@ import (
 const (
 	targetRecords = 500_000_000
 	targetTime    = 2 * time.Hour
-	// recordsPerLine is that of two daily statements and a month of records.
+	// recordsPerLine is the ratio of records to statement lines when two daily statements are compared with a month of
+	// records.
 	recordsPerLine = 15
 )
 
-// This benchmark is a test, because only a test can have fake time. Fake time hides the CPU: add -cpuprofile to see
-// it. The serial part is under tablescan.(*run).receive, and the synthetic table's own is under largetable.
+// This benchmark is written as a test because only tests can use fake time. Fake time does not account for CPU time, so
+// use -cpuprofile to measure that. In the profile, the serial work appears under tablescan.(*run).receive and the
+// overhead of the synthetic table under largetable.
 func TestCompareAndExportKeepUpWithALargeTable(t *testing.T) {
 	if basetest.Race {
 		basetest.SkipToJob(t, "release/bench", "too slow under the race detector")
@@ -46,7 +48,8 @@ func TestCompareAndExportKeepUpWithALargeTable(t *testing.T) {
 	}
 }
 
-// timeScan reads the beginning of the target's table with the defaults, or all of a smaller one at the same rate.
+// timeScan runs a scanning command and returns the elapsed time. On a table of the target size, it uses the default
+// rate and interrupts the scan after a few seconds. A smaller table is read in full at the same rate.
 func (h *harness) timeScan(line string, records int64) time.Duration {
 	began := time.Now()
 	if records == targetRecords {
@@ -58,7 +61,8 @@ func (h *harness) timeScan(line string, records int64) time.Duration {
 	return time.Since(began)
 }
 
-// nightly returns a command line. The export writes every record, which is its most expensive case.
+// nightly returns the command line for a nightly compare or export. The export writes every record, which is the most
+// expensive case.
 func (h *harness) nightly(command string, records int64) string {
 	if command != "compare" {
 		return "export --result " + filepath.Join(h.t.TempDir(), "all."+command)
@@ -71,6 +75,7 @@ func (h *harness) nightly(command string, records int64) string {
 	}
 	h.input = statement.String()
 	time.Sleep(3 * day)
-	// All synthetic records have one time. Just before the period, they may have a line, but need none.
+	// All synthetic records have the same timestamp. Start the period just after it, so that a statement line is
+	// allowed for each record but not required.
 	return "compare -o refund --from 2000-01-01T00:30:00Z --to 2000-01-03 -"
 }

@@ -38,7 +38,7 @@ func TestPurgeTellsHowToGoOn(t *testing.T) {
 	})
 }
 
-// fillPages leaves eight records, which take three pages of a megabyte.
+// fillPages writes eight records that are large enough to span three 1 MB scan pages.
 func (h *harness) fillPages() {
 	h.t.Helper()
 	for i := range 8 {
@@ -62,7 +62,7 @@ func (h *harness) failsHalfWay(line string) string {
 	return h.does(line, exitFailed)
 }
 
-// An interrupted run says where it was, and goes on there.
+// An interrupted purge prints its position so that the next run can resume from there.
 func TestALongRunGoesOnWhereItStopped(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		h.fillPages()
@@ -79,7 +79,8 @@ func TestALongRunGoesOnWhereItStopped(t *testing.T) {
 	})
 }
 
-// grow adds so many completed refunds to the table, and one more as their template.
+// grow adds the given number of synthetic completed refunds to the table, plus a real one that serves as their
+// template.
 func (h *harness) grow(records int64) {
 	h.t.Helper()
 	h.large = largetable.New(h.server.Client().Transport)
@@ -93,7 +94,7 @@ func (h *harness) grow(records int64) {
 	h.large.SetRecordCount(records)
 }
 
-// interruptAfter runs a command for a while, and returns its standard error.
+// interruptAfter runs a command, interrupts it after d, and returns its standard error.
 func (h *harness) interruptAfter(d time.Duration, line string) string {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(h.t.Context(), d)

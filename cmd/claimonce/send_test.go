@@ -71,7 +71,7 @@ func TestSendNamesAnOperationOnlyIfItsFlagDoes(t *testing.T) {
 		s.wantState(keyOf("unnamed"), store.StateCompleted)
 		s.wantState(keyOf("named"), store.StateAbsent)
 
-		// The name outlasts the wait, the dead letter and the redrive.
+		// The operation name must survive the retries, dead-lettering and the redrive.
 		s.does("redrive --invalid --yes "+flags, 0)
 		s.change = withMail
 		s.work(time.Minute)

@@ -23,7 +23,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// These tests follow both ways out of operation_name_shared in docs/outbox.md.
+// These tests exercise both of the fixes for operation_name_shared that docs/outbox.md describes.
 
 // post calls an HTTP route that queues the refund under the request's key, and then runs the worker.
 func (b *bank) post(operation, id string, cents int) {
@@ -50,14 +50,14 @@ func TestASharedNameIsFixedByRenamingANewWorker(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.post("refund", "order-1", 1200)
 		wantTexts(t, b.does("redrive --queue refunds --yes", exitRejected), deadletter.OperationNameShared)
-		b.redriveAll(0) // This is too early, and loses nothing.
+		b.redriveAll(0) // Redriving before the rename does not help, but the message is not lost.
 		b.wantPaid()
 
 		b.change = func(c *consumer.Config) {
 			b.configure(c)
 			c.Operation = "pay-refund"
 		}
-		b.redriveAll(0) // The dead letter names the old operation.
+		b.redriveAll(0) // The dead letter still carries the old operation name.
 		b.post("refund", "order-1", 1200)
 		b.wantPaid(1200)
 		basetest.WantEqual(t, "dead letters", b.dead(), 0)
@@ -76,7 +76,7 @@ func TestASharedNameIsFixedByRenamingTheRoute(t *testing.T) {
 			purge := &awssqs.PurgeQueueInput{QueueUrl: new(b.queue + "-dlq")}
 			_, err := awssqs.NewFromConfig(b.aws()).PurgeQueue(t.Context(), purge)
 			basetest.Must(t, err)
-			time.Sleep(time.Minute) // SQS needs that long for a purge.
+			time.Sleep(time.Minute) // An SQS purge takes up to a minute.
 			b.post("accept-refund", "order-1", 1200)
 		}
 		b.post("accept-refund", "order-2", 3000)
@@ -86,7 +86,7 @@ func TestASharedNameIsFixedByRenamingTheRoute(t *testing.T) {
 	})
 }
 
-// The message has run under its new key, but nobody has deleted its dead letter.
+// The refund was paid under a new key, but the original dead letter was never deleted. A redrive must not pay it again.
 func TestALetterOfASharedNameStaysOnceTheRoutesRecordExpires(t *testing.T) {
 	withBank(t, func(_ *testing.T, b *bank) {
 		b.post("refund", "order-1", 1200)
@@ -99,8 +99,8 @@ func TestALetterOfASharedNameStaysOnceTheRoutesRecordExpires(t *testing.T) {
 	})
 }
 
-// produce calls SendTx, runs the worker, and returns the state of SendTx's key. The worker claims id, as if it took its
-// key from the body. So SendTx cannot see the collision.
+// produce calls SendTx, runs the worker, and returns the state of the key passed to SendTx. The worker claims id rather
+// than the outbox message's key, as if it read the key from the body, so SendTx cannot detect the collision.
 func (b *bank) produce(operation, id string, cents int) dedupe.State {
 	b.t.Helper()
 	table, err := dynamo.New(dynamodb.NewFromConfig(b.aws()), "claimonce", dynamo.Config{})
@@ -160,7 +160,8 @@ func TestASharedNameIsFixedByRenamingTheProducer(t *testing.T) {
 	withBank(t, func(_ *testing.T, b *bank) {
 		b.produce("refund", "order-1", 1200)
 		b.order("order-1-v2", 1200)
-		b.produce("request-refund", "order-1", 1200) // The old record still stops a job that runs again.
+		// If the producer runs again, the old record still prevents a second payment.
+		b.produce("request-refund", "order-1", 1200)
 		b.produce("request-refund", "order-2", 3000)
 		b.wantPaid(1200, 3000)
 	})

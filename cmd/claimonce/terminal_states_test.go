@@ -10,7 +10,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// These tests show that an end is final. Each has a real consumer, and an operator who says nothing false.
+// These tests check that terminal states are final. Each uses a real consumer and assumes that the operator gives
+// truthful answers.
 
 func TestNoRedrivePaysACustomerWhoHasOrderedAgain(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
@@ -72,7 +73,8 @@ func TestACorrectionIsRejectedIfTheQueuedRequestMayBePaidByNow(t *testing.T) {
 	}
 }
 
-// The refund was paid, and its retry was declined. So it can look like a failure to whoever restores the store.
+// The first attempt was paid but the retry was declined, so someone restoring the store could mistake the refund for a
+// failure.
 func TestAnImportOfFailuresCannotEndARefundInDoubt(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.recovery = dedupe.SameKey(day)

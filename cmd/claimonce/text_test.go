@@ -23,7 +23,7 @@ func wantHarmless(t *testing.T, out string) {
 	}
 }
 
-// A client rejects this tenant, but another program can write it to the table.
+// dedupe.Client would reject this tenant, but another program could write it to the table directly.
 func TestATenantCannotSteerTheTerminal(t *testing.T) {
 	onCall(t, func(t *testing.T, h *harness) {
 		h.leave("k", true, errReset)

@@ -6,7 +6,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A key that copies a per-attempt id is a mistake. A key that copies a business id is not.
+// Using a per-attempt ID as the key is a mistake, whereas using a business ID is fine.
 func TestTwinsOfTheKey(t *testing.T) {
 	const (
 		uuid  = "0b7e3c2a-5c0f-4c8e-9a50-2f6f0a7f1c11"
@@ -38,13 +38,13 @@ func TestTwinsOfTheKey(t *testing.T) {
 		{"order_id", uuid, uuid, lifetimeStable},
 		{"order_id", ulid, ulid, lifetimeStable},
 		{"idempotency_key", uuid, uuid, lifetimeStable},
-		{"Idempotency-Key", uuid, uuid, lifetimeStable}, // itself
-		{"X-Request-Key", uuid, uuid, lifetimeStable},   // its older name
+		{"Idempotency-Key", uuid, uuid, lifetimeStable}, // the key attribute itself
+		{"X-Request-Key", uuid, uuid, lifetimeStable},   // the key attribute's former name
 		{"ClientRequestToken", uuid, uuid, lifetimeStable},
-		{"refund_request_id", "RR-2026-17", "RR-2026-17", lifetimeStable}, // a customer's request, not an attempt's
+		{"refund_request_id", "RR-2026-17", "RR-2026-17", lifetimeStable}, // a business ID, despite its name
 		{"payment_message", uuid, uuid, lifetimeStable},
 		{"message_id", ulid, uuid, lifetimeStable},
-		{"traceparent", "00-" + trace + "-00f067aa0ba902b7-01", "01", lifetimeStable}, // by chance
+		{"traceparent", "00-" + trace + "-00f067aa0ba902b7-01", "01", lifetimeStable}, // a coincidental match
 		{"traceparent", "00-" + trace + "-00f067aa0ba902b7-01", trace[:12], lifetimeStable},
 		{"message_id", "", "", lifetimeStable},
 	} {
