@@ -26,7 +26,7 @@ func (h *harness) handleAll(ctx context.Context, c *consumer.Consumer) []consume
 	}
 	for i, e := range events {
 		if e.MessageID != msgs[i].ID {
-			h.T.Errorf("event %d is about %s, want %s", i, e.MessageID, msgs[i].ID)
+			h.T.Errorf("event %d is for message %s, want %s", i, e.MessageID, msgs[i].ID)
 		}
 	}
 	return events
@@ -76,7 +76,7 @@ func TestHandleBatchRunsAtMostWorkersHandlers(t *testing.T) {
 		h.handleAll(t.Context(), h.NewConsumer())
 		h.WantQueueEmpty()
 		if h.MaxConcurrent != 3 {
-			t.Errorf("got %d handlers at a time, want 3", h.MaxConcurrent)
+			t.Errorf("got %d concurrent handlers, want 3", h.MaxConcurrent)
 		}
 	})
 }
@@ -114,7 +114,7 @@ func TestHandleBatchRecordsOutcomesAfterItsContextEnds(t *testing.T) {
 		wantDispositions(t, h.handleAll(ctx, h.NewConsumer()), "acked nacked abandoned")
 		h.WantState("paid", store.StateCompleted)
 		if got := h.Store.PeekRecord(keyOf("cut")).Retry.Attempt; got != 0 {
-			t.Errorf("got %d attempts, want the interrupted one given back", got)
+			t.Errorf("got %d attempts, want 0 because an interrupted attempt does not count", got)
 		}
 	})
 }
@@ -127,7 +127,7 @@ func TestHandleBatchTouchesNothingIfAMessageIsNil(t *testing.T) {
 			t.Error("a nil message was accepted")
 		}
 		if got := h.Queue.Journal.All(); len(got) != 0 {
-			t.Errorf("got %q, want nothing done", got)
+			t.Errorf("got %q, want no calls", got)
 		}
 	})
 }
@@ -147,7 +147,7 @@ func TestHandleBatchNacksAfterAFailedCheckAndFailsOnlyIfAnOperatorMustAct(t *tes
 			}
 			wantDispositions(t, batch.Events, "nacked")
 			if got := batch.Events[0].Delay; got < 15*time.Second {
-				t.Errorf("got a delay of %v, want that of an outage", got)
+				t.Errorf("got a delay of %v, want an outage backoff of at least 15s", got)
 			}
 			h.WantRuns("k", 0)
 		})
@@ -222,7 +222,7 @@ func TestHandleBatchTouchesNothingIfItsContextEndsDuringTheCheck(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if _, err := h.NewConsumer().HandleBatch(ctx, msgs); !errors.Is(err, context.Canceled) {
-			t.Errorf("got %v, want the failed check", err)
+			t.Errorf("got %v, want the startup check's error", err)
 		}
 	})
 }
@@ -238,7 +238,7 @@ func TestHandleBatchTellsAHangingStoreFromAShortDeadline(t *testing.T) {
 			defer cancel()
 			for i, e := range h.handleAll(ctx, h.NewConsumer()) {
 				if e.Disposition != queue.Nacked || (e.Delay > 0) != hangs {
-					t.Errorf("message %d after %v: got %v for %v", i, deadline, e.Disposition, e.Delay)
+					t.Errorf("message %d after %v: got %v with delay %v", i, deadline, e.Disposition, e.Delay)
 				}
 			}
 		})
@@ -262,7 +262,7 @@ func TestBatchStartsNothingInItsLastTwentyFiveSeconds(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n := len(h.IDsInRunOrder()); n != 7 {
-			t.Errorf("got %d runs, want 7, the last of them 30 s before the deadline", n)
+			t.Errorf("got %d runs, want 7, with the last starting 30s before the deadline", n)
 		}
 	})
 }

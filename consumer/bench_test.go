@@ -47,7 +47,7 @@ func (e *endless) Receive(ctx context.Context, limit int) ([]*queue.Message, err
 // would mostly measure garbage collection.
 func (e *endless) Settle(_ context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
 	if d.Disposition != queue.Acked {
-		return false, errors.New("no message of this benchmark comes back")
+		return false, errors.New("this benchmark expects every message to be acked")
 	}
 	e.store.Delete(dedupe.Key{Operation: "pay", ID: string(m.Attributes[0].Value)})
 	e.acked <- struct{}{}

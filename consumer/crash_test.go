@@ -51,10 +51,10 @@ func TestRepeatedCrashIsNackedWithTheBackoffOfItsAttempt(t *testing.T) {
 				w.Stop()
 				h.WantRuns("k", 1)
 				if got.Disposition != queue.Nacked || got.Delay < 20*time.Minute || got.Delay > time.Hour {
-					t.Errorf("got %+v, want a nack of 20 minutes to an hour", got)
+					t.Errorf("got %+v, want a nack with a delay of 20 minutes to an hour", got)
 				}
 				if !got.Backoff {
-					t.Error("got a delay that a restart may forget, want a backoff")
+					t.Error("Backoff is not set, so the delay may be lost on restart")
 				}
 			})
 		})

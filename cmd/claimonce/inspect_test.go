@@ -114,7 +114,7 @@ func TestInspectNamesNoSecondAttemptTheFirst(t *testing.T) {
 		out := h.does("inspect order-1 -o refund -t acme", 0)
 		const first = "first claim       2000-01-01T00:00:00Z"
 		if !strings.Contains(out, "attempts          1 after allow-retry") || !strings.Contains(out, first) {
-			t.Errorf("want the restart shown, and the second attempt not called the first:\n%s", out)
+			t.Errorf("want the attempt count marked as reset and the original first claim time:\n%s", out)
 		}
 	})
 }

@@ -96,7 +96,7 @@ func TestDoctorSaysWhichTopicSettingsItCouldNotSee(t *testing.T) {
 		notes, passed, _ := strings.Cut(h.does("doctor "+c.flags, 0), "checks passed")
 		wantTexts(t, notes, "topic refunds were not checked", "topic refunds.dead were not checked")
 		if strings.Contains(passed, "the topic") {
-			t.Errorf("got %s, want no topic to pass", passed)
+			t.Errorf("got %s, want no topic among the passed checks", passed)
 		}
 		c.grant("refunds.dead", kadm.OpDescribeConfigs)
 		c.configureDeadLetters("retention.ms", "60000")
@@ -144,7 +144,7 @@ func TestMSKLoginUsesTLSAndTheCurrentAWSCredentials(t *testing.T) {
 	basetest.Must(t, err)
 	defer client.Close()
 	if client.OptValue(kgo.DialTLSConfig).(*tls.Config) == nil {
-		t.Error("got a client without TLS, want the signature encrypted")
+		t.Error("got a client without TLS, want TLS to protect the signature")
 	}
 	mechanism := client.OptValue(kgo.SASL).([]sasl.Mechanism)[0]
 	for _, token := range []string{"first-token", "renewed-token"} {

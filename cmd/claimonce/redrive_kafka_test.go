@@ -57,12 +57,12 @@ func TestRedriveOnKafka(t *testing.T) {
 		h.does("doctor -o refund --topic refunds --dead-letters refunds.dead --brokers "+brokers, 0)
 		if out := h.does("doctor -o refund --topic refunds --dead-letters none --window 1d --brokers "+brokers,
 			exitFailed); !strings.Contains(out, "none") || !strings.Contains(out, "the window of") {
-			t.Errorf("got %s, want the missing topic and the short window", out)
+			t.Errorf("got %s, want both the missing topic and the short window to be reported", out)
 		}
 		out := h.does("doctor -o refund --topic nor --dead-letters none --sample --brokers "+brokers, exitFailed)
 		if !strings.Contains(out, "the topic nor: UNKNOWN") ||
 			!strings.Contains(out, "the topic none: UNKNOWN") || strings.Contains(out, "cannot read") {
-			t.Errorf("got %s, want both missing topics", out)
+			t.Errorf("got %s, want both missing topics to be reported", out)
 		}
 		line := "redrive -o refund --brokers " + brokers + " --topic refunds --dead-letters refunds.dead"
 		if out := h.does(line, 0); strings.Count(out, "Every consumer group of the topic refunds ") != 1 {
@@ -94,7 +94,7 @@ func (h *harness) wantRedriven(client *kgo.Client, id string) {
 	h.t.Helper()
 	got := client.PollFetches(h.t.Context()).Records()
 	if len(got) != 1 || string(got[0].Headers[0].Value) != id {
-		h.t.Fatalf("got back %+v, want %s once", got, id)
+		h.t.Fatalf("got redriven records %+v, want %s exactly once", got, id)
 	}
 }
 
@@ -122,7 +122,7 @@ func (s sharedDLQ) wantRecords(eu, us int64) {
 	ends, err := kadm.NewClient(s.client).ListEndOffsets(s.t.Context(), "eu", "us")
 	got := map[string]int64{"eu": ends["eu"][0].Offset, "us": ends["us"][0].Offset}
 	if want := map[string]int64{"eu": eu, "us": us}; err != nil || !maps.Equal(got, want) {
-		s.t.Fatalf("got the records %v (%v), want %v", got, err, want)
+		s.t.Fatalf("got record counts %v (%v), want %v", got, err, want)
 	}
 }
 
@@ -169,7 +169,7 @@ func TestRedriveReturnsEachLetterToItsTopic(t *testing.T) {
 		}
 		depth, err := kafkaadmin.Queue{Topic: "eu", Config: cfg}.Depth(t.Context())
 		if err != nil || depth.Waiting != 3 || depth.DeadLetters != 1 {
-			t.Errorf("got %+v, %v, want 3 waiting in both topics, and 1 dead", depth, err)
+			t.Errorf("got %+v, %v, want 3 messages waiting across both topics and 1 dead letter", depth, err)
 		}
 	})
 }
@@ -218,7 +218,7 @@ func TestRedriveWarnsOfATombstone(t *testing.T) {
 		wantTexts(t, h.does(redrive, 0), "set SkipTombstones")
 		for _, line := range []string{redrive, redrive + " --invalid"} {
 			if out := h.does(line, 0); strings.Count(out, "a late tombstone") != 1 {
-				t.Errorf("%s: got %s, want one warning of a late tombstone", line, out)
+				t.Errorf("%s: got %s, want one warning about a late tombstone", line, out)
 			}
 		}
 	})
@@ -257,7 +257,7 @@ func TestRedriveOnKafkaPassesALetterThatStays(t *testing.T) {
 				brokers, exitRejected)
 			ends, err := kadm.NewClient(client).ListEndOffsets(t.Context(), "refunds")
 			if sent := ends["refunds"][0].Offset; err != nil || sent != int64(deadLetters) {
-				t.Fatalf("got %d dead letters (%v), want each of %d once", sent, err, deadLetters)
+				t.Fatalf("got %d redriven records (%v), want exactly %d", sent, err, deadLetters)
 			}
 		}
 	})
@@ -271,7 +271,7 @@ func TestRedriveOnKafkaSaysWhenItsMemoryIsFull(t *testing.T) {
 		out := h.does("redrive -o refund --topic refunds --dead-letters refunds.dead order-2999 --brokers "+brokers,
 			exitRejected)
 		if !strings.Contains(out, "some dead letters were not read") {
-			t.Errorf("got %s, want to be told of the other dead letters", out)
+			t.Errorf("got %s, want a warning about the unread dead letters", out)
 		}
 	})
 }

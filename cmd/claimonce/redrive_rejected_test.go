@@ -53,7 +53,7 @@ func TestRedriveGoesOnAfterAMessageThatIsTooLargeExceptInItsGroup(t *testing.T) 
 			}
 			slices.Sort(got)
 			if left := len(h.server.Messages("refunds-dlq" + suffix)); !slices.Equal(got, want) || left != 3-len(want) {
-				t.Errorf("got %q redriven and %d left, want %q and the rest", got, left, want)
+				t.Errorf("got %q redriven and %d left, want %q redriven and the rest left", got, left, want)
 			}
 		})
 	}

@@ -45,7 +45,7 @@ func TestDeadLettersThatAnotherToolHoldsAreReported(t *testing.T) {
 					for _, command := range []string{"dead-letters ", "redrive --yes "} {
 						out := h.does(command+flags, exitRejected)
 						if !strings.Contains(out, "read 0 of about 1") || strings.Contains(out, "letters found") {
-							t.Errorf("got %s, want to be told of the held dead letter", out)
+							t.Errorf("got %s, want the held dead letter to be reported", out)
 						}
 					}
 					h.console("--decide "+flags, func(second consoletest.BrowserPage) {

@@ -372,7 +372,7 @@ func TestPostgresRestoreWithoutTheGuidePaysTwice(t *testing.T) {
 		"retryable", "new-keys", "partial", "in-doubt", "failed", "running", "lost", "lost-partial",
 	} {
 		if max(d.bank.booked[order+" "+noteStep], d.bank.booked[order+" "+payStep]) != 2 {
-			t.Errorf("%s: got no second booking, want one", order)
+			t.Errorf("%s: want a step to be booked twice", order)
 		}
 	}
 }

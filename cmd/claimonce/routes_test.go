@@ -183,7 +183,7 @@ func TestDoctorNamesTheOperationWhoseKeysAreDenied(t *testing.T) {
 		_, out, _ := h.run("doctor --json " + onSQS + " -o mail")
 		if got := findings(t, out); len(got) != 1 || !got[0].IsError ||
 			!strings.Contains(got[0].Problem, `keys of "mail"`) {
-			t.Errorf("got %+v, want one finding about the keys of mails", got)
+			t.Errorf("got %+v, want one finding about the mail operation's keys", got)
 		}
 	})
 }

@@ -27,7 +27,7 @@ func TestPurgeTellsHowToGoOn(t *testing.T) {
 		h.leave("young", false, nil)
 		items := func() int { return len(h.server.Items("claimonce")) }
 		if out := h.does("purge", 0); !strings.Contains(out, "5 expired") || items() != 6 {
-			t.Errorf("got %q and %d items, want 5 counted", out, items())
+			t.Errorf("got %q and %d items, want 5 reported as expired and none deleted", out, items())
 		}
 		remove := h.server.Inject(awstest.FailBefore("DeleteItem", 400, "AccessDeniedException"))
 		h.does("purge --yes", exitFailed)
@@ -70,7 +70,7 @@ func TestALongRunGoesOnWhereItStopped(t *testing.T) {
 		out := h.failsHalfWay("purge --yes")
 		_, from, ok := strings.Cut(out, "continue with ")
 		if !ok {
-			t.Fatalf("got %q, want it to say how to go on", out)
+			t.Fatalf("got %q, want instructions for resuming", out)
 		}
 		h.does("purge --yes "+strings.TrimSpace(from), 0)
 		if n := len(h.server.Items("claimonce")); n != 0 {

@@ -88,10 +88,11 @@ func TestAMessageWithTenAttributesKeepsItsOperationsName(t *testing.T) {
 		}
 		s.put(s.queue, "1", ten...)
 		s.work(35 * time.Minute)
-		basetest.WantEqual(t, "the dead letter's", s.server.Messages("refunds-dlq")[0].Attributes["Operation-Name"],
-			"mail")
+		basetest.WantEqual(t, "dead letter's operation",
+			s.server.Messages("refunds-dlq")[0].Attributes["Operation-Name"], "mail")
 		s.does("redrive --invalid --yes -o mail --queue refunds", 0)
-		basetest.WantEqual(t, "the copy's", s.server.Messages("refunds")[0].Attributes["Operation-Name"], "mail")
+		basetest.WantEqual(t, "redriven message's operation",
+			s.server.Messages("refunds")[0].Attributes["Operation-Name"], "mail")
 		s.change = withMail
 		s.work(time.Minute)
 		s.wantState(mailKey("order-17"), store.StateCompleted)

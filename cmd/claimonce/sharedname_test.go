@@ -130,7 +130,7 @@ func TestAProducersRecordIsNeverWorkDone(t *testing.T) {
 		} {
 			out := b.does(command, 0)
 			if !strings.Contains(out, want) || regexp.MustCompile(`\bdone\b|took effect|-v2`).MatchString(out) {
-				t.Errorf("%s: want %q, and neither success nor a new key, in\n%s", command, want, out)
+				t.Errorf("%s: want %q and no mention of success or a new key, got:\n%s", command, want, out)
 			}
 		}
 		rows, _ := b.export("-o refund", "refunds.csv")

@@ -67,7 +67,7 @@ func TestTableCheckSaysWhatItCouldNotCheck(t *testing.T) {
 			h.server.Inject(awstest.FailBefore(denied, http.StatusBadRequest, "AccessDeniedException"))
 			_, out, _ := h.run("table check")
 			if !strings.Contains(out, "dynamodb:"+denied) || strings.Contains(out, ": ok\n") {
-				t.Errorf("%s is denied: got %q, want a note that names it", denied, out)
+				t.Errorf("%s is denied: got %q, want a note about the missing permission", denied, out)
 			}
 		})
 	}
@@ -92,7 +92,7 @@ func TestTableWithoutTheIndexIsAcceptedWithANote(t *testing.T) {
 		h.server.ResetCalls()
 		h.does("list --state unknown", 0)
 		if h.server.CallCount("Scan") == 0 {
-			t.Error("got no scan for the unknown outcomes")
+			t.Error("list --state unknown did not scan the table")
 		}
 	})
 }

@@ -21,7 +21,7 @@ func TestNoRedrivePaysACustomerWhoHasOrderedAgain(t *testing.T) {
 		out := b.redriveAll(exitRejected)
 		wantTexts(t, out, "requested it again", "your own database", "allow-retry --help")
 		if strings.Contains(out, "\n  claimonce ") {
-			t.Errorf("got %s, want no command to copy", out)
+			t.Errorf("got %s, want no suggested command", out)
 		}
 		b.wantPaid(1200)
 	})

@@ -72,7 +72,7 @@ func TestPrintedCommandHidesAHostileTenantFromTheShellAndStillRuns(t *testing.T)
 		preview := h.does("terminate k -o refund --queued --reason wrong -t "+tenant, exitOK)
 		_, command, _ := strings.Cut(preview, "To apply the change:\n  claimonce ")
 		if strings.ContainsAny(command, `\';#`) {
-			t.Errorf("got %s, want nothing that a shell acts on", command)
+			t.Errorf("got %s, want no shell metacharacters", command)
 		}
 		h.does(command, exitOK)
 		h.wantState(store.Key{Tenant: tenant, Operation: "refund", ID: "k"}, store.StateTerminated)

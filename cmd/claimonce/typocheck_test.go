@@ -103,7 +103,7 @@ func TestACommandThatFindsNothingWarnsOfAMisspelledName(t *testing.T) {
 			h.wantSays(line+" -o refunds -t acme", wrongOperation)
 			h.wantSays(line+" -o refund -t Acme", wrongTenant)
 			if out := h.does(line+" -o refund -t acme", exitOK); strings.Contains(out, "check the spelling") {
-				t.Errorf("%s: got %q, want no warning of correct names", line, out)
+				t.Errorf("%s: got %q, want no warning for correctly spelled names", line, out)
 			}
 		}
 	})
@@ -119,7 +119,7 @@ func TestTheSearchForANameIsBounded(t *testing.T) {
 		problem, err := a.sampleTableForScopeTypos(t.Context(), typoCheckForScope(triage.Scope{Operation: "refund"}),
 			25)
 		basetest.Must(t, err)
-		basetest.WantEqual(t, "problem of a common name", problem, "")
+		basetest.WantEqual(t, "problem reported for a common name", problem, "")
 		basetest.WantEqual(t, "calls for a common name", len(h.server.Calls()), 1)
 
 		problem, err = a.sampleTableForScopeTypos(t.Context(), typoCheckForScope(triage.Scope{Tenant: "acme"}), 25)
