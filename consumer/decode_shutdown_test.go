@@ -13,7 +13,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// callBeforeClaim configures the named function, which runs before the claim, to return the error of call.
+// callBeforeClaim installs the named pre-claim callback, such as KeyFunc. The callback invokes call and returns its
+// error.
 func (h *harness) callBeforeClaim(name string, call func(context.Context) error) {
 	switch name {
 	case "KeyFunc":
@@ -36,8 +37,8 @@ func (h *harness) callBeforeClaim(name string, call func(context.Context) error)
 	}
 }
 
-// forEachInterruptedFunction runs test with one message, for each function that precedes the claim and each way in
-// which it can fail when its context ends. It checks that the message is neither claimed nor reported as invalid.
+// forEachInterruptedFunction runs test once for each pre-claim callback and each way that the callback can fail when
+// its context is done. It queues one message and checks that the message is neither claimed nor reported as invalid.
 func forEachInterruptedFunction(t *testing.T, test func(*testing.T, *harness)) {
 	t.Helper()
 	for _, name := range []string{"KeyFunc", "TenantFunc", "CreatedAtFunc", "FingerprintInput", "decoder"} {
@@ -65,7 +66,8 @@ func forEachInterruptedFunction(t *testing.T, test func(*testing.T, *harness)) {
 	}
 }
 
-// awaitCancellation waits until ctx ends. Like a network client, it gives up just before a deadline.
+// awaitCancellation blocks until ctx is done. If ctx has a deadline, it returns just before that deadline, as a network
+// client would.
 func awaitCancellation(ctx context.Context) {
 	wait := time.Hour
 	if deadline, ok := ctx.Deadline(); ok {
@@ -79,7 +81,7 @@ func TestFunctionInterruptedByShutdownReturnsItsMessage(t *testing.T) {
 	forEachInterruptedFunction(t, func(t *testing.T, h *harness) {
 		w := h.StartWorker()
 		elapse(time.Second)
-		if took := w.Stop(); took > 0 && h.Config.FingerprintInput == nil { // Its context lasts through the drain.
+		if took := w.Stop(); took > 0 && h.Config.FingerprintInput == nil { // Only FingerprintInput may delay it.
 			t.Errorf("got a shutdown of %v, want an immediate one", took)
 		}
 		wantDispositions(t, h.Events, "nacked")
@@ -108,7 +110,8 @@ func TestFunctionInterruptedAfterRevocationAbandonsItsMessage(t *testing.T) {
 	})
 }
 
-// The queue would dead-letter the message instead of delivering it again, so the reason must allow a plain redrive.
+// On its last delivery, an interrupted message has to be dead-lettered because the queue will not redeliver it. Nothing
+// is wrong with the message, so the dead-letter reason must be one that allows an ordinary redrive.
 func TestFunctionInterruptedOnLastDeliveryDoesNotMakeItsMessageInvalid(t *testing.T) {
 	t.Parallel()
 	forEachInterruptedFunction(t, func(_ *testing.T, h *harness) {
@@ -119,7 +122,7 @@ func TestFunctionInterruptedOnLastDeliveryDoesNotMakeItsMessageInvalid(t *testin
 	})
 }
 
-// Without its key, an operator could not match the dead letter with its record.
+// The dead letter must include the key so that an operator can match it to its record.
 func TestShutdownLetsLastDeliveryFinishReadingItsKey(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {

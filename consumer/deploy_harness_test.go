@@ -23,7 +23,7 @@ import (
 
 const oneDay = 24 * time.Hour
 
-// A site is a queue, a table and a provider, on which workers of several versions run one after the other.
+// A site holds the queue, store and provider that are shared by successive versions of a worker.
 type site struct {
 	t       *testing.T
 	queue   *memqueue.Queue
@@ -38,14 +38,15 @@ func atSite(t *testing.T, test func(t *testing.T, s *site)) {
 	})
 }
 
-// payment is the body of a site's messages.
+// payment is the message body used in the deploy tests.
 type payment struct {
 	Items []string `json:"items"`
 }
 
 var refundKey = dedupe.Key{Operation: "refund", ID: "r-1"}
 
-// sendTo sends a message with a key, and with more attributes as pairs of name and value.
+// sendTo sends a message with the given idempotency key and body. pairs lists additional attributes as alternating
+// names and values.
 func sendTo(q *memqueue.Queue, key, body string, pairs ...string) {
 	m := memqueue.Message{Body: []byte(body), Attributes: map[string]string{}}
 	for pair := range slices.Chunk(append(pairs, queue.DefaultKeyAttribute, key), 2) {
@@ -56,7 +57,7 @@ func sendTo(q *memqueue.Queue, key, body string, pairs ...string) {
 
 func (s *site) send(pairs ...string) { sendTo(s.queue, refundKey.ID, `{}`, pairs...) }
 
-// start runs a worker until stop is called. It fills in what cfg leaves out.
+// start runs a worker until stop is called. It supplies test defaults for the fields that cfg leaves unset.
 func (s *site) start(cfg consumer.Config) (c *consumer.Consumer, stop func()) {
 	s.t.Helper()
 	cfg.Operation, cfg.Logger = refundKey.Operation, cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
@@ -74,7 +75,7 @@ func (s *site) start(cfg consumer.Config) (c *consumer.Consumer, stop func()) {
 	}
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var running sync.WaitGroup
-	running.Go(func() { _ = c.Run(ctx) }) // A wrong step ends it with an error. The record shows that too.
+	running.Go(func() { _ = c.Run(ctx) }) // The tests check the record rather than Run's error.
 	return c, func() {
 		cancel()
 		running.Wait()
@@ -88,7 +89,8 @@ func (s *site) runFor(d time.Duration, cfg consumer.Config) {
 	stop()
 }
 
-// crash runs a worker that loses the store permanently at its first request for a step, after the effect.
+// crash simulates a worker crash. It runs a worker that permanently loses write access to the store right after its
+// first request for step takes effect.
 func (s *site) crash(step string, cfg consumer.Config) {
 	s.t.Helper()
 	link := &severable{Store: s.records}
@@ -113,7 +115,8 @@ func (s *site) record() store.Record {
 	return rec
 }
 
-// want checks the effects and the record's state. "listed" stands for any state that needs attention.
+// want checks the effects performed by the bank and the final state of the record. Pass "listed" as end to expect a
+// record that needs attention, whatever its state.
 func (s *site) want(effects, end string) {
 	s.t.Helper()
 	rec := s.record()
@@ -126,7 +129,7 @@ func (s *site) want(effects, end string) {
 	}
 }
 
-// severable is one process's link to the store.
+// severable simulates one process's connection to the store. After cut is called, all writes fail.
 type severable struct {
 	*memstore.Store
 
@@ -152,10 +155,12 @@ func (s *severable) CompareAndSwap(
 	return s.Store.CompareAndSwap(ctx, k, e, next)
 }
 
-// A fakeBank takes a key in two ways. It executes an idempotency key once, but cannot be searched for it.
-// It executes every request with a reference, and can be searched for that.
+// A fakeBank is a provider that accepts the downstream key either as an idempotency key or as a reference. Requests
+// with an idempotency key are deduplicated but cannot be looked up. Requests with a reference can be looked up but are
+// not deduplicated.
 type fakeBank struct {
-	// before and after may fail a request. Set them only while no worker runs.
+	// before and after are optional hooks that can fail a request before or after it takes effect. Set them only while
+	// no worker is running.
 	before, after func(effect string) error
 
 	mu               sync.Mutex
@@ -203,7 +208,7 @@ func (b *fakeBank) effects() string {
 	return strings.Join(b.done, " ")
 }
 
-// failing fails the requests for one effect.
+// failing returns a fakeBank hook that fails every request for the given effect with err.
 func failing(effect string, err error) func(string) error {
 	return func(name string) error {
 		if name != effect {
@@ -215,14 +220,15 @@ func failing(effect string, err error) func(string) error {
 
 var errBankBusy = dedupe.NotCommitted(errors.New("409"))
 
-// callOf is a Call that refunds.
+// callOf returns a Call handler that issues a refund through request.
 func callOf(request bankRequest) consumer.Handler {
 	return consumer.Call(func(_ context.Context, key string, _ payment) (string, error) {
 		return request("refund", key)
 	})
 }
 
-// stepsOf is a handler with one step for each effect. "pay=refund" is a step named pay that refunds.
+// stepsOf returns a handler that runs the given steps in order. Each step performs the effect of the same name, unless
+// it is written as name=effect: "pay=refund" is a step named pay that issues a refund.
 func stepsOf(request bankRequest, steps ...string) consumer.Handler {
 	return consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ payment) (id string, err error) {
 		for _, step := range steps {
@@ -238,7 +244,7 @@ func stepsOf(request bankRequest, steps ...string) consumer.Handler {
 	})
 }
 
-// jobOf is a Job that refunds without a key.
+// jobOf returns a Job handler that issues a refund without a downstream key.
 func jobOf(b *fakeBank) consumer.Handler {
 	return consumer.Job(func(context.Context, payment) error {
 		_, err := b.withReference("refund", "")
@@ -246,14 +252,14 @@ func jobOf(b *fakeBank) consumer.Handler {
 	})
 }
 
-// steplessOf is a handler that could have steps, but refunds without one.
+// steplessOf returns a JSON handler that issues a refund directly instead of inside dedupe.Step.
 func steplessOf(b *fakeBank) consumer.Handler {
 	return consumer.JSON(func(context.Context, *dedupe.Operation, payment) (string, error) {
 		return b.withReference("refund", "")
 	})
 }
 
-// lookupAll has a lookup function for each step that these tests use.
+// lookupAll returns a Lookup recovery with a lookup function for every step that these tests use.
 func lookupAll(b *fakeBank) dedupe.Recovery {
 	var all []reconcile.StepLookup
 	for _, step := range []string{"refund", "book", "check", "pay"} {

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// First runs, replays and rejections are told apart in events.
+// Events distinguish between first runs, replays and rejected messages.
 func TestEventsTellOutcomesApart(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Recovery, h.Config.UnknownTimeout = dedupetest.RecoveryWithoutLookups(), time.Minute
@@ -65,7 +65,7 @@ func TestEventsTellOutcomesApart(t *testing.T) {
 	})
 }
 
-// A dead letter that could not be made is a nack in the counts, and the rejection is counted all the same.
+// If dead-lettering an invalid message fails, the message is counted as nacked but still counts as invalid.
 func TestCountsOfWhatCouldNotBeDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		log := &page{}
@@ -85,8 +85,8 @@ func TestCountsOfWhatCouldNotBeDeadLettered(t *testing.T) {
 	})
 }
 
-// A body that decodes and has no digest is rejected as one that does not decode, once, whatever else is wrong with its
-// message.
+// A body that can be decoded but not fingerprinted is rejected as malformed. If the message is also too old, it is
+// counted only once, as too old.
 func TestCountsOfBodiesWithoutDigest(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		const text = `{"amount":1,"amount":2}`
@@ -103,7 +103,8 @@ func TestCountsOfBodiesWithoutDigest(t *testing.T) {
 	})
 }
 
-// Messages nacked behind a failed or slow head made no claim, so their events have no outcome.
+// When the first message of a group fails or is slow, the messages behind it are nacked without being claimed, so their
+// events have no outcome.
 func TestCountsOfWhatGoesBackBehindAHead(t *testing.T) {
 	for name, head := range map[string]func(context.Context, int) error{
 		"fails once": func(_ context.Context, run int) error {

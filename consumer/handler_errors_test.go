@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A statusError has the methods of an error of grpc-go. The tests in tests/clients use the real one.
+// A statusError mimics a grpc-go status error. The tests in tests/clients use the real type.
 type statusError struct{ code, text string }
 
 func (e statusError) Error() string { return e.text }
@@ -29,14 +29,14 @@ func (e statusError) GRPCStatus() statusError { return e }
 
 func (e statusError) Code() string { return e.code }
 
-// A codedError is an application's own error.
+// A codedError is an application-defined error that happens to have a Code method.
 type codedError struct{ code string }
 
 func (e codedError) Error() string { return e.code }
 
 func (e codedError) Code() string { return e.code }
 
-// A connectError has the methods of an error of connect-go, and its private field.
+// A connectError mimics a connect-go error, including its unexported wireErr field.
 type connectError struct {
 	code    string
 	wireErr bool
@@ -48,12 +48,12 @@ func (e connectError) Code() string { return e.code }
 
 func (e connectError) Meta() http.Header { return nil }
 
-// A renamedError is a connectError whose field cannot be found.
+// A renamedError mimics a connect-go error from a version in which the wireErr field has been renamed.
 type renamedError struct{ codedError }
 
 func (renamedError) Meta() http.Header { return nil }
 
-// A twirpError has the methods of an error of Twirp.
+// A twirpError mimics a Twirp error.
 type twirpError struct{ codedError }
 
 func (twirpError) Meta(string) string { return "" }
@@ -62,7 +62,8 @@ const brokenText = "rpc error: code = Unavailable desc = EOF"
 
 var errOfAnotherOperation = &engine.Error{Op: "do", Err: errors.New(brokenText)}
 
-// callsUntilTheEnd runs a handler whose first call fails, as a job and as a step.
+// callsUntilTheEnd processes a message whose first provider call fails, then checks the final status and the number of
+// calls. It tests the call both as a job and as a step.
 func callsUntilTheEnd(t *testing.T, fail func(context.Context) error, want consumertest.Status, wantCalls int) {
 	t.Helper()
 	calls := 0
@@ -119,7 +120,7 @@ func TestGRPCStatusOfABrokenConnectionProvesNothingWhateverWrapsIt(t *testing.T)
 		t.Parallel()
 		callsUntilTheEnd(t, func(ctx context.Context) error {
 			if trace := httptrace.ContextClientTrace(ctx); trace != nil {
-				trace.GetConn("login.test:443") // An HTTP request that never left says nothing about the gRPC call.
+				trace.GetConn("login.test:443") // An unsent HTTP request does not prove the gRPC call was unsent.
 			}
 			return provider.Error(ctx, nil, &url.Error{Op: "Post", Err: broken})
 		}, consumertest.Unknown, 1)
@@ -180,13 +181,14 @@ func TestWrappedDeclineStaysOneAlthoughItsTextQuotesAnOpenStatus(t *testing.T) {
 	}
 }
 
-// cutRequest is a request that has reached the provider. net/http reports its cancellation by the context's cause.
+// cutRequest simulates a request that is canceled after it reaches the provider. Like net/http, it returns an error that wraps the context's cause.
 func cutRequest(ctx context.Context) error {
 	<-ctx.Done()
 	return &url.Error{Op: "Post", URL: "https://bank.example", Err: context.Cause(ctx)}
 }
 
-// cuttingShort runs test for each way in which a worker ends a handler's context. work runs a worker until then.
+// cuttingShort runs test once for each way that a worker can cancel a handler's context. The test calls work to run a
+// worker and trigger the cancellation.
 func cuttingShort(t *testing.T, test func(t *testing.T, h *harness, work func())) {
 	t.Helper()
 	for name, work := range map[string]func(*harness){

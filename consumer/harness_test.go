@@ -32,7 +32,7 @@ var (
 
 type harness struct{ *workertest.Harness }
 
-// inBubble runs a test with a harness in a synctest bubble, which ends only when no goroutine is left.
+// inBubble runs f with a new harness in a synctest bubble and waits for all goroutines in the bubble to exit.
 func inBubble(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { f(t, &harness{workertest.NewHarness(t)}) })

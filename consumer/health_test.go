@@ -27,7 +27,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// probe returns the status and the body of the response.
+// probe requests path from the consumers' health probes and returns the response's status code and body.
 func probe(t *testing.T, path string, consumers ...*consumer.Consumer) string {
 	t.Helper()
 	response, request := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil)
@@ -40,7 +40,7 @@ func TestProbesNameTheStateButNoError(t *testing.T) {
 		c := h.NewConsumer()
 		want := func(live, ready string) {
 			t.Helper()
-			elapse(70 * time.Second) // The worker tries its message every 15 s. A try must not race with the test.
+			elapse(70 * time.Second) // Not a multiple of the 15s retry interval, to avoid racing with a retry.
 			for path, want := range map[string]string{
 				"/livez": live, "/readyz": ready, "/mail/readyz": ready, "/": "404 404 page not found",
 			} {
@@ -104,10 +104,11 @@ func TestProbesNeedAConsumer(t *testing.T) {
 	}
 }
 
-// A workOfK is what the handler does for the message "k".
+// A workOfK is the function that the handler runs for the message with key "k".
 type workOfK func(context.Context, *dedupe.Operation) error
 
-// deafCalls let one call of the application wait for release, whatever its context says.
+// deafCalls returns a setup function for each kind of application callback. Each one makes its callback ignore the
+// context and block until release is closed.
 func deafCalls(release <-chan struct{}) map[string]func(*harness) workOfK {
 	return map[string]func(*harness) workOfK{
 		"handler": func(h *harness) workOfK {
@@ -143,7 +144,7 @@ func deafCalls(release <-chan struct{}) map[string]func(*harness) workOfK {
 	}
 }
 
-// Other messages keep moving, so nothing else shows that this one never will.
+// Other messages are still being processed, so only the liveness check can reveal that this one is stuck forever.
 func TestOneCallThatHangsForHalfAnHourEndsLiveness(t *testing.T) {
 	for name := range deafCalls(nil) {
 		t.Run(name, func(t *testing.T) {
@@ -183,7 +184,7 @@ func TestOneCallThatHangsForHalfAnHourEndsLiveness(t *testing.T) {
 	}
 }
 
-// checkedBy is a source with another check.
+// checkedBy wraps a source and replaces its Check function.
 type checkedBy struct {
 	queue.Source
 
@@ -211,7 +212,7 @@ func TestCheckThatGetsNoResponseIsTriedAgain(t *testing.T) {
 	})
 }
 
-// deafStore fails each write, and lets each read wait for release.
+// deafStore fails every call. Its reads first block until release is closed, ignoring their context.
 type deafStore struct{ release chan struct{} }
 
 func (deafStore) Describe() store.Capabilities { return store.Capabilities{} }
@@ -279,8 +280,8 @@ func TestCorruptRecordIsNoOutage(t *testing.T) {
 	})
 }
 
-// Another program writes into a record while its handler runs: the outcome can never be written, and the handler's
-// place must not be held for it.
+// If another program corrupts a record while its handler is running, the outcome can never be written. The worker must
+// free the handler's slot instead of retrying the write forever.
 func TestRecordCorruptWhileItsHandlerRuns(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 1
@@ -357,7 +358,8 @@ func TestUnusableRecordIsReported(t *testing.T) {
 	}
 }
 
-// Some providers decline one order with 403, which looks like an outage. No reconciler runs under SameKey.
+// Some providers decline an individual order with a 403, which looks like an outage. The operation must still reach an
+// operator, even though SameKey performs no lookups.
 func TestOperationThatIsAlwaysUnavailableReachesAnOperatorWhoCanFreeItsGroup(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()

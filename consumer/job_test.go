@@ -99,7 +99,7 @@ func TestLimitsOfAJobWithoutADeadLetterQueue(t *testing.T) {
 	const defaultAttempts = 50
 	for name, c := range map[string]struct {
 		err               error
-		maxAttempts, runs int // 0 runs means more than the default allows.
+		maxAttempts, runs int // If runs is 0, expect more than defaultAttempts.
 	}{
 		"the default does not apply": {err: errPlain},
 		"MaxAttempts holds":          {errPlain, defaultAttempts, defaultAttempts},
@@ -111,7 +111,7 @@ func TestLimitsOfAJobWithoutADeadLetterQueue(t *testing.T) {
 				h.Source = withoutDeadLetters{h.Queue}
 				h.Queue.Faults.DeadLetter = func(*queue.Message) error { return queue.ErrNoDeadLetterQueue }
 				h.Config.Dedupe.MaxAttempts = c.maxAttempts
-				h.Config.MaxBackoff = time.Second // The attempts end within a minute, so no return meets the stop.
+				h.Config.MaxBackoff = time.Second // Retries finish early, so no redelivery races with shutdown.
 				h.failingJob(c.err)
 				h.Queue.Send(message("k", `{}`))
 				h.RunWorkerFor(13 * time.Minute)

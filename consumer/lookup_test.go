@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A namedSource is a queue in memory with a name of its own.
+// A namedSource wraps a source and overrides its name.
 type namedSource struct {
 	queue.Source
 
@@ -31,7 +31,7 @@ func (s namedSource) Describe() queue.Capabilities {
 	return caps
 }
 
-// refunder pays at one provider, and asks only there.
+// refunder returns the configuration of a worker that sends both its refunds and its lookups to b.
 func refunder(q *memqueue.Queue, name string, b *fakeBank) consumer.Config {
 	return consumer.Config{
 		Source:  namedSource{q.Source(), name},
@@ -159,7 +159,7 @@ func TestLookupsNeedASourceWithAName(t *testing.T) {
 	}
 }
 
-// The record's own worker will resolve it in a moment, so nobody must be called.
+// A worker for the record's own source will resolve it shortly, so no operator should be alerted.
 func TestAbandonedRunOfAnotherSourceIsNotReportedAsListed(t *testing.T) {
 	t.Parallel()
 	atSite(t, func(t *testing.T, s *site) {
@@ -197,7 +197,7 @@ func (v byValue) Labels() map[string]string { return map[string]string{"account"
 
 func (p *byPointer) Labels() map[string]string { return map[string]string{"account": p.Account} }
 
-// handlerOf runs the harness's handler for bodies of the type T.
+// handlerOf returns a handler that decodes the body as T and then calls the harness's handler.
 func handlerOf[T any](h *harness) consumer.Handler {
 	return consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ T) (string, error) {
 		return h.CountAndHandle(ctx, op, order{})
@@ -277,12 +277,13 @@ type withLabels map[string]string
 
 func (l withLabels) Labels() map[string]string { return l }
 
-// A customer's texts can fill the space, so that not even the name of the lookup function's label fits.
+// Customer-supplied text can use up the space for labels, leaving no room even for the name of the label that the
+// lookup function needs.
 func TestNoResultCountsIfTheLookupNeedsALabelThatWasLeftOut(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(_ *testing.T, h *harness) {
 		h.UseLookup(func(_ context.Context, q reconcile.Query) (string, bool, error) {
-			return "another", q.Label("account") == "", nil // Without its filter, the search finds somebody's payment.
+			return "another", q.Label("account") == "", nil // An unfiltered search finds someone else's payment.
 		})
 		h.Handle = workertest.SingleStepHandler(workertest.HandlerFailingWith(errPlain))
 		text := strings.Repeat("7", 122)

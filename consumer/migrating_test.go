@@ -11,7 +11,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// What docs/migrating.md advises for a table that another program kept: the handler asks it before the effect.
+// This tests the advice in docs/migrating.md for migrating from another program's deduplication table: the handler
+// checks the old table before performing the effect.
 func TestHandlerAsksTheFormerTable(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		former := map[string]string{"done": "COMPLETED", "lost": "INPROGRESS"}

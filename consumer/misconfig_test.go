@@ -16,17 +16,17 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// inSteps returns a handler with steps of these names.
+// inSteps returns a handler that runs one step for each name.
 func inSteps(names ...string) workertest.Handler {
 	return func(ctx context.Context, op *dedupe.Operation, _ order) (id string, err error) {
-		for _, name := range names { // It ignores a rejection, which must change nothing.
+		for _, name := range names { // Step errors are deliberately ignored, which must not affect the outcome.
 			id, _ = dedupe.Step(ctx, op, name, func(context.Context, string) (string, error) { return "id", nil })
 		}
 		return id, nil
 	}
 }
 
-// sending returns a handler that sends a message, and passes the error through wrap.
+// sending returns a handler that sends an outbox message and passes the resulting error through wrap.
 func sending(to string, wrap func(error) error) workertest.Handler {
 	return func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 		return "", wrap(outbox.Send(ctx, op, dedupe.OutboxMessage{To: to}))
@@ -35,7 +35,7 @@ func sending(to string, wrap func(error) error) workertest.Handler {
 
 func asText(err error) error { return fmt.Errorf("sending: %v", err) }
 
-// rejectingSender rejects every message, as it would a destination that cannot exist.
+// rejectingSender rejects every message as if its destination were invalid.
 type rejectingSender struct{ store.Sender }
 
 func (rejectingSender) Describe() store.SenderCapabilities { return store.SenderCapabilities{} }
@@ -44,7 +44,7 @@ func (rejectingSender) Validate(store.OutboxBatch) error {
 	return safecall.MarkLoggable(missing("such queue"))
 }
 
-// rejectedTx is a transaction that names a missing table.
+// rejectedTx is a transaction that is rejected because it refers to a missing table.
 type rejectedTx struct{}
 
 func (rejectedTx) Discard(context.Context) {}
@@ -113,8 +113,8 @@ func TestMissingSettingStopsEveryWorkerAfterItsDrain(t *testing.T) {
 	})
 }
 
-// A handler may build a step's name, a destination or a transaction from its message. So a rejected call may be the
-// fault of one customer's text, even if it is the first message that a new worker sees.
+// A handler may derive a step name, a destination or a transaction from its message. A rejected call may therefore be
+// caused by one customer's data rather than by misconfiguration, even on the first message that a new worker receives.
 func TestRejectedCallIsAFailedAttemptAndStopsNoWorker(t *testing.T) {
 	t.Parallel()
 	foreign := dedupe.NotCommitted(missing("table of another client"))

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// aged returns a message of a queue that keeps it for 100 minutes.
+// aged returns a message of the given age from a queue with a retention period of 100 minutes.
 func aged(key string, age time.Duration) queue.Message {
 	m := message(key, `{}`)
 	m.EnqueuedAt, m.Retention = time.Now().Add(-age), 100*time.Minute
@@ -86,7 +86,7 @@ func TestOldBacklogRunsAndIsNotGivenUp(t *testing.T) {
 	})
 }
 
-// The returns must not run the handler, or the last of them would give the job up.
+// The redeliveries must not run the handler, or it would give up on the job during the last one.
 func TestDeniedDeadLetterReturnsEachSecondWithoutARun(t *testing.T) {
 	t.Parallel()
 	withReceiveLimit(t, 3, func(t *testing.T, h *harness) {
@@ -161,14 +161,14 @@ func TestOldRecordsThatWaitForASlotAfterAnOutageStillRun(t *testing.T) {
 	})
 }
 
-// sourceWithoutVisibility is like Kafka's.
+// sourceWithoutVisibility is a source that, like Kafka, has no visibility timeout.
 type sourceWithoutVisibility struct{ queue.Source }
 
 func (sourceWithoutVisibility) Describe() queue.Capabilities { return queue.Capabilities{} }
 
 func TestHeldRecordsLeaveInTimeWhenTheirOutageTurnsIntoAnother(t *testing.T) {
 	t.Parallel()
-	for _, storeFails := range []bool{false, true} { // Otherwise the outcomes become unknown, which slows all down.
+	for _, storeFails := range []bool{false, true} { // If false, unknown outcomes throttle the worker instead.
 		inBubble(t, func(t *testing.T, h *harness) {
 			const records = 60
 			h.Queue.Visibility, h.Source = time.Hour, sourceWithoutVisibility{h.Queue}

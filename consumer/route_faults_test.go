@@ -24,10 +24,10 @@ import (
 
 const (
 	shopLease     = 3 * time.Second
-	shopOrders    = 33 // in each of three phases
+	shopOrders    = 33 // orders in each of the three phases
 	shopVouchers  = 3
-	shopCopies    = 2          // of each message
-	crashingOrder = "order-80" // The worker dies during its refund.
+	shopCopies    = 2          // copies sent of each message
+	crashingOrder = "order-80" // The worker dies while refunding this order.
 )
 
 func TestRoutesSurviveAnOutageACrashAndAnUnknownType(t *testing.T) {
@@ -40,13 +40,13 @@ func TestRoutesSurviveAnOutageACrashAndAnUnknownType(t *testing.T) {
 	})
 }
 
-// A shopReport compares the jobs with the providers' effects.
+// A shopReport summarizes how the effects at the providers compare with the jobs that were sent.
 type shopReport struct {
 	Jobs, DoubleEffects, Lost, DeadLetters int
 
-	LateRefunds, LateMails int  // ordered during the bank's outage, and not done at its end
-	RefundsAfterCrash      int  // of crashingOrder, once the next worker has caught up
-	UnknownTypeKept        bool // The vouchers came to a worker without their route, and stayed in the queue.
+	LateRefunds, LateMails int  // jobs sent during the bank outage and still pending when it ended
+	RefundsAfterCrash      int  // refunds paid for crashingOrder after the next worker caught up
+	UnknownTypeKept        bool // whether the vouchers stayed queued after reaching a worker with no route for them
 }
 
 // A shopScenario holds everything that survives a crash.
@@ -55,14 +55,14 @@ type shopScenario struct {
 	queue     *memqueue.Queue
 	records   *memstore.Store
 	providers map[string]*fakebank.Provider // by operation
-	ordered   map[string][]string           // order ids by operation
+	ordered   map[string][]string           // order IDs by operation
 	bankDown  atomic.Bool
 	workers   sync.WaitGroup
 }
 
 type shopOrder struct{ ID string }
 
-// runShopScenario runs refunds, mails and invoices from one queue.
+// runShopScenario processes refunds, emails and invoices from a single queue while injecting faults.
 func runShopScenario(t *testing.T) (r shopReport) {
 	t.Helper()
 	s := &shopScenario{
@@ -77,7 +77,7 @@ func runShopScenario(t *testing.T) (r shopReport) {
 	t.Cleanup(s.workers.Wait)
 	onlyVouchersLeft := func() bool { return s.queue.Len() <= shopVouchers*shopCopies }
 
-	// A producer is deployed too early: no route lists its vouchers yet.
+	// A producer is deployed too early and sends vouchers before the worker has a route for them.
 	worker := s.start("mail")
 	vouchers := s.send(shopVouchers, "voucher")
 	s.send(shopOrders, "refund", "mail", "invoice")
@@ -101,7 +101,7 @@ func runShopScenario(t *testing.T) (r shopReport) {
 	s.await(onlyVouchersLeft)
 	r.RefundsAfterCrash = s.providers["refund"].PaymentCount(crashingOrder)
 
-	// A deploy adds the vouchers' route.
+	// A deploy adds the route for vouchers.
 	r.UnknownTypeKept = !slices.ContainsFunc(vouchers, func(id string) bool { return s.queue.ReceiveCount(id) == 0 })
 	worker.stop()
 	s.start("mail", "voucher")
@@ -118,7 +118,7 @@ func runShopScenario(t *testing.T) (r shopReport) {
 	return r
 }
 
-// send sends the jobs of the next n orders. All jobs of one order have the same key and body.
+// send queues the jobs for the next n orders. All jobs for an order have the same key and body.
 func (s *shopScenario) send(n int, operations ...string) (messageIDs []string) {
 	for range n {
 		for _, operation := range operations {
@@ -134,7 +134,7 @@ func (s *shopScenario) send(n int, operations ...string) (messageIDs []string) {
 	return messageIDs
 }
 
-// undone counts an operation's jobs that have had no effect. It leaves out the first skip jobs.
+// undone returns the number of jobs for operation that have not taken effect, ignoring the first skip jobs.
 func (s *shopScenario) undone(operation string, skip int) (n int) {
 	for _, id := range s.ordered[operation][skip:] {
 		if s.providers[operation].PaymentCount(id) == 0 {
@@ -184,7 +184,8 @@ func (s *shopScenario) start(mailTypes ...string) *shopWorker {
 	return w
 }
 
-// A shopWorker stands for a process. Once it is dead, it can change no record, queue or provider, as after SIGKILL.
+// A shopWorker simulates a worker process. Once dead is set, it can no longer affect the store, the queue or any
+// provider, as if it had received SIGKILL.
 type shopWorker struct {
 	*shopScenario
 
@@ -224,7 +225,7 @@ func (w *shopWorker) lookup(_ context.Context, q reconcile.Query) (id string, fo
 	return "found", w.providers["refund"].HasPaid(q.DownstreamKey), nil
 }
 
-// render writes an invoice. The name of the file acts as a key.
+// render writes an invoice. The file name acts as an idempotency key.
 func (w *shopWorker) render(_ context.Context, o shopOrder) error {
 	_, err := w.request("invoice", o.ID+".pdf", o)
 	return err
@@ -241,12 +242,13 @@ func (s crashableStore) CompareAndSwap(
 	ctx context.Context, k store.Key, e store.Precondition, next store.Record,
 ) (store.Record, error) {
 	if s.dead.Load() {
-		return next, nil // Nothing is written. After an error, the engine would keep trying for a while.
+		return next, nil // Report success without writing, because an error would make the engine retry.
 	}
 	return s.Store.CompareAndSwap(ctx, k, e, next)
 }
 
-// crashableSource leaves a dead worker's messages alone, so they return after the visibility timeout.
+// crashableSource stops settling and extending messages once its worker is dead, so they are redelivered after the
+// visibility timeout.
 type crashableSource struct {
 	queue.Source
 

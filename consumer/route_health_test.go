@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// failRefunds lets each refund end with err, and each mail succeed.
+// failRefunds makes every refund fail with err and every email succeed.
 func (s *shop) failRefunds(err error) {
 	s.fails = func(_ context.Context, operation string) error {
 		if operation == "refund" {
@@ -88,7 +88,7 @@ func TestOutagesOfTwoRoutesEndAndAreLoggedApart(t *testing.T) {
 	})
 }
 
-// rejectingStore fails the writes that rejects picks.
+// rejectingStore fails every write for which rejects returns true.
 type rejectingStore struct {
 	store.Store
 

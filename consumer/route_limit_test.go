@@ -9,7 +9,8 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 )
 
-// slowMails queues n mails that take a time each, and limits their route.
+// slowMails queues n emails that each take the given time to send, and sets the mail route's concurrency limit to
+// workers.
 func (s *shop) slowMails(n, workers int, takes time.Duration) {
 	s.Queue.Visibility, s.cfg.Routes[mailRoute].Workers = time.Hour, workers
 	s.fails = func(ctx context.Context, _ string) error { return wait(ctx, takes) }
@@ -25,7 +26,7 @@ func (s *shop) wantWithinTheReceiveLimit() {
 	}
 }
 
-// handleBatch gives HandleBatch up to n messages and a minute.
+// handleBatch calls HandleBatch with up to n messages and a one-minute timeout.
 func (s *shop) handleBatch(n int) {
 	s.T.Helper()
 	c, err := consumer.New(s.cfg)
@@ -116,7 +117,8 @@ func TestWorkerIsNotLiveIfHungHandlersFillARoutesLimit(t *testing.T) {
 	})
 }
 
-// A batch has time for one mail. The rest must come back in portions that fit.
+// Each batch has time to send only one email, so the remaining messages must be redelivered in groups small enough to
+// finish.
 func TestPortionsOfABatchFitTheRoutesLimit(t *testing.T) {
 	inShop(t, func(_ *testing.T, s *shop) {
 		s.limit = 5

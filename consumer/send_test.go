@@ -62,7 +62,8 @@ func TestOutboxMessageIsSentAfterTheCompletionAndBeforeTheAck(t *testing.T) {
 	})
 }
 
-// While the sender fails the message is not acked, comes back ever more rarely, and its handler is not run again.
+// While the sender is failing, the incoming message is not acked. It is redelivered with increasing delays, but its
+// handler does not run again.
 func TestOutboxMessageThatFailsHoldsUpTheAck(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		const failures = 6
@@ -106,8 +107,8 @@ func TestOutboxMessageThatFailsHoldsUpTheAck(t *testing.T) {
 	})
 }
 
-// A sender outage of several days uses few receives. The message is dead-lettered with a reason before the broker would
-// move it silently. A redrive replays it and sends its outbox messages.
+// Even a sender outage that lasts for days uses few deliveries, and the worker dead-letters the message with a reason
+// before the broker would move it silently. A redrive then sends the outbox messages without rerunning the handler.
 func TestOutboxMessageThatCannotBeSentForADay(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var fixed atomic.Bool
@@ -115,7 +116,7 @@ func TestOutboxMessageThatCannotBeSentForADay(t *testing.T) {
 			if fixed.Load() {
 				return nil
 			}
-			return errors.Join(errBroken, dedupe.ErrNoResult) // of a client of the sender's own
+			return errors.Join(errBroken, dedupe.ErrNoResult) // as if the sender used its own dedupe client
 		}}
 		h.Config.Dedupe.Sender, h.Handle = outbox.SendFunc(out.Send), workertest.ReplyingHandler
 		h.Queue.Send(message("k", `{"amount":1}`))
@@ -129,7 +130,7 @@ func TestOutboxMessageThatCannotBeSentForADay(t *testing.T) {
 		again := message("k", `{"amount":1}`)
 		again.ID = "moved back"
 		h.Queue.Send(again)
-		time.AfterFunc(time.Second, func() { fixed.Store(true) }) // too late for its first try
+		time.AfterFunc(time.Second, func() { fixed.Store(true) }) // after the first send has failed
 		h.RunWorkerFor(2 * time.Hour)
 		h.WantRuns("k", 1)
 		if n := len(out.SentBatches()); n != 1 || h.Store.PeekRecord(keyOf("k")).HasUnsentMessages() {
@@ -138,7 +139,8 @@ func TestOutboxMessageThatCannotBeSentForADay(t *testing.T) {
 	})
 }
 
-// A message that was taken back meanwhile is not requeued: whoever has it now sends.
+// If the broker revokes a message during a failed send, the worker does not requeue it. The message's new owner sends
+// the outbox messages.
 func TestOutboxMessageOfALostMessage(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		revoked := make(chan struct{})
@@ -156,7 +158,7 @@ func TestOutboxMessageOfALostMessage(t *testing.T) {
 	})
 }
 
-// If a stop comes after the completion, the outbox messages are still sent, within a time limit.
+// If shutdown begins after the operation completes, the outbox messages are still sent, subject to a time limit.
 func TestOutboxMessageIsSentDuringTheStop(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var out workertest.RecordingSender
@@ -178,7 +180,7 @@ func TestOutboxMessageIsSentDuringTheStop(t *testing.T) {
 	})
 }
 
-// If the outbox messages are lost, the incoming message must neither return forever nor vanish.
+// If the outbox messages are lost, the incoming message must not be redelivered forever or silently dropped.
 func TestOutboxMessageThatIsLostIsADeadLetter(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var out workertest.RecordingSender
