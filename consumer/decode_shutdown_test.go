@@ -58,7 +58,7 @@ func forEachInterruptedFunction(t *testing.T, test func(*testing.T, *harness)) {
 					test(t, h)
 					h.WantState("k", store.StateAbsent)
 					if len(h.Events) != 1 || h.Events[0].InvalidReason != "" || h.Events[0].Outcome != 0 {
-						t.Errorf("got the events %+v, want one of a valid message without a claim", h.Events)
+						t.Errorf("got events %+v, want one event for a valid, unclaimed message", h.Events)
 					}
 				})
 			})
@@ -82,7 +82,7 @@ func TestFunctionInterruptedByShutdownReturnsItsMessage(t *testing.T) {
 		w := h.StartWorker()
 		elapse(time.Second)
 		if took := w.Stop(); took > 0 && h.Config.FingerprintInput == nil { // Only FingerprintInput may delay it.
-			t.Errorf("got a shutdown of %v, want an immediate one", took)
+			t.Errorf("shutdown took %v, want it to be immediate", took)
 		}
 		wantDispositions(t, h.Events, "nacked")
 	})
@@ -135,7 +135,7 @@ func TestShutdownLetsLastDeliveryFinishReadingItsKey(t *testing.T) {
 		h.RunWorkerFor(time.Second)
 		h.WantDeadLetter("m-k", deadletter.Exhausted)
 		if len(h.Events) != 1 || h.Events[0].Key.ID != "k" {
-			t.Errorf("got the events %+v, want one with the key k", h.Events)
+			t.Errorf("got events %+v, want one with key k", h.Events)
 		}
 	})
 }

@@ -125,7 +125,7 @@ func (s *site) want(effects, end string) {
 		got = "listed"
 	}
 	if s.bank.effects() != effects || got != end {
-		s.t.Errorf("got the effects %q and %s (%s), want %q and %s", s.bank.effects(), got, rec.Reason, effects, end)
+		s.t.Errorf("got effects %q and state %s (%s), want %q and %s", s.bank.effects(), got, rec.Reason, effects, end)
 	}
 }
 

@@ -59,7 +59,7 @@ func TestEventsTellOutcomesApart(t *testing.T) {
 		}
 		for _, o := range []outcome.Outcome{outcome.Skipped, outcome.Failed, outcome.Unknown} {
 			if got.Outcomes[o] == 0 {
-				t.Errorf("got no event with the outcome %v, want some", o)
+				t.Errorf("got no events with outcome %v, want at least one", o)
 			}
 		}
 	})
@@ -76,11 +76,11 @@ func TestCountsOfWhatCouldNotBeDeadLettered(t *testing.T) {
 		elapse(time.Minute)
 		w.Stop()
 		if n := w.Counts(); n.Invalid[deadletter.MissingKey] != 1 || n.Nacked != 1 || len(n.DeadLettered) != 0 {
-			t.Errorf("counts %+v, want a missing key, a nack, no dead letter", n)
+			t.Errorf("got counts %+v, want one missing key, one nack and no dead letters", n)
 		}
 		want := "could not be dead-lettered; it will be redelivered"
 		if !strings.Contains(log.String(), want) || !strings.Contains(log.String(), deadletter.MissingKey) {
-			t.Errorf("the log does not say that it %s, and for what reason it was to be:\n%s", want, log)
+			t.Errorf("want the log to contain '%s' and the dead-letter reason, got:\n%s", want, log)
 		}
 	})
 }
@@ -98,7 +98,7 @@ func TestCountsOfBodiesWithoutDigest(t *testing.T) {
 		w.Stop()
 		want := map[string]int{deadletter.MalformedBody: 1, deadletter.OlderThanWindow: 1}
 		if n := w.Counts(); !maps.Equal(n.Invalid, want) {
-			t.Errorf("invalid %v, want %v", n.Invalid, want)
+			t.Errorf("got invalid counts %v, want %v", n.Invalid, want)
 		}
 	})
 }
@@ -113,7 +113,7 @@ func TestCountsOfWhatGoesBackBehindAHead(t *testing.T) {
 			}
 			return nil
 		},
-		"takes long": func(ctx context.Context, _ int) error { return wait(ctx, 30*time.Second) },
+		"runs slowly": func(ctx context.Context, _ int) error { return wait(ctx, 30*time.Second) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
@@ -131,7 +131,7 @@ func TestCountsOfWhatGoesBackBehindAHead(t *testing.T) {
 				n := w.Counts()
 				busy, claimed := n.Outcomes[outcome.InProgress], n.Outcomes[outcome.Claimed]
 				if busy != 0 || n.Requeued < 4 || claimed != n.Ran {
-					t.Errorf("got %+v, want none busy, and four that were requeued", n)
+					t.Errorf("got %+v, want no in-progress outcomes, at least 4 requeues and one run per claim", n)
 				}
 				for _, e := range h.EventsFor("m-b")[:1] {
 					if !e.Requeued || e.Outcome != 0 || e.Disposition != queue.Nacked {

@@ -96,19 +96,19 @@ func TestGRPCStatusOfABrokenConnectionProvesNothingWhateverWrapsIt(t *testing.T)
 		"NotCommitted":            dedupe.NotCommitted(broken),
 		"Permanent":               dedupe.Permanent(broken),
 		"RetryWithNewKey":         dedupe.RetryWithNewKey(broken),
-		"two marks":               dedupe.Unavailable(dedupe.NotCommitted(broken)),
+		"two nested wrappers":     dedupe.Unavailable(dedupe.NotCommitted(broken)),
 		"%w":                      fmt.Errorf("a: %w", dedupe.NotCommitted(fmt.Errorf("b: %w", broken))),
 		"%v":                      dedupe.NotCommitted(errors.New("bank: rpc error: code = Unavailable desc = EOF")),
-		"beside a sentinel":       dedupe.Unavailable(fmt.Errorf("%w: %s", other, brokenText)),
-		"second in a text":        dedupe.Permanent(errors.New("rpc error: code = NotFound desc = no; " + brokenText)),
-		"beside an exempt error":  dedupe.NotCommitted(fmt.Errorf("%w; %s", errOfAnotherOperation, brokenText)),
+		"text after a sentinel":   dedupe.Unavailable(fmt.Errorf("%w: %s", other, brokenText)),
+		"second status in text":   dedupe.Permanent(errors.New("rpc error: code = NotFound desc = no; " + brokenText)),
+		"text after exempt error": dedupe.NotCommitted(fmt.Errorf("%w; %s", errOfAnotherOperation, brokenText)),
 		"Connect":                 dedupe.Unavailable(fmt.Errorf("bank: %w", connectError{"unavailable", true})),
-		"Connect's own rejection": dedupe.Permanent(&connectError{"invalid_argument", false}),
-		"an unreadable origin":    dedupe.Permanent(renamedError{codedError{"invalid_argument"}}),
+		"Connect client error":    dedupe.Permanent(&connectError{"invalid_argument", false}),
+		"Connect, unknown origin": dedupe.Permanent(renamedError{codedError{"invalid_argument"}}),
 		"Twirp":                   dedupe.Unavailable(twirpError{codedError{"internal"}}),
-		"Twirp's text":            dedupe.Unavailable(errors.New("bank: twirp error internal: EOF")),
-		"a join inside":           dedupe.NotCommitted(errors.Join(other, broken)),
-		"a join outside":          errors.Join(dedupe.Permanent(other), broken),
+		"Twirp as text":           dedupe.Unavailable(errors.New("bank: twirp error internal: EOF")),
+		"Join inside wrapper":     dedupe.NotCommitted(errors.Join(other, broken)),
+		"Join outside wrapper":    errors.Join(dedupe.Permanent(other), broken),
 		"after a rejection":       dedupe.Permanent(errors.Join(statusError{code: "NotFound"}, broken)),
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -152,12 +152,12 @@ func TestOnlyAGRPCCodeThatAServerChoosesCanBeMarked(t *testing.T) {
 func TestMarkCountsAroundErrorsThatOnlyResembleAnOpenStatus(t *testing.T) {
 	t.Parallel()
 	for name, err := range map[string]error{
-		"an application's code":        codedError{"unavailable"},
-		"a code that is not gRPC's":    connectError{"card_expired", false},
-		"Connect's rejection":          &connectError{"failed_precondition", true},
-		"Twirp's rejection":            twirpError{codedError{"invalid_argument"}},
-		"Twirp's rejection, as a text": errors.New("twirp error bad_route: no such method"),
-		"another operation's error":    fmt.Errorf("a: %w", fmt.Errorf("b: %w", errOfAnotherOperation)),
+		"application error code":    codedError{"unavailable"},
+		"non-gRPC code":             connectError{"card_expired", false},
+		"Connect rejection":         &connectError{"failed_precondition", true},
+		"Twirp rejection":           twirpError{codedError{"invalid_argument"}},
+		"Twirp rejection as text":   errors.New("twirp error bad_route: no such method"),
+		"another operation's error": fmt.Errorf("a: %w", fmt.Errorf("b: %w", errOfAnotherOperation)),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -192,12 +192,12 @@ func cutRequest(ctx context.Context) error {
 func cuttingShort(t *testing.T, test func(t *testing.T, h *harness, work func())) {
 	t.Helper()
 	for name, work := range map[string]func(*harness){
-		"a stop": func(h *harness) { h.RunWorkerFor(time.Second) },
-		"the Timeout": func(h *harness) {
+		"shutdown": func(h *harness) { h.RunWorkerFor(time.Second) },
+		"handler timeout": func(h *harness) {
 			h.Config.Timeout = time.Second
 			h.RunWorkerFor(time.Minute)
 		},
-		"a lost message": func(h *harness) {
+		"revoked message": func(h *harness) {
 			revoked := make(chan struct{})
 			h.Source = workertest.RevokingSource{Queue: h.Queue, Revoked: revoked}
 			time.AfterFunc(time.Second, func() { close(revoked) })
@@ -215,9 +215,9 @@ func cuttingShort(t *testing.T, test func(t *testing.T, h *harness, work func())
 
 func TestRequestThatTheWorkerCutsShortStaysInDoubt(t *testing.T) {
 	for name, mark := range map[string]func(error) error{
-		"Unavailable":        dedupe.Unavailable,
-		"beside a rejection": func(err error) error { return errors.Join(errLocked, err) },
-		"beside a decline":   func(err error) error { return errors.Join(dedupe.Permanent(errBroken), err) },
+		"Unavailable":             dedupe.Unavailable,
+		"joined with a rejection": func(err error) error { return errors.Join(errLocked, err) },
+		"joined with a decline":   func(err error) error { return errors.Join(dedupe.Permanent(errBroken), err) },
 	} {
 		t.Run(name+", in a Job", func(t *testing.T) {
 			cuttingShort(t, func(_ *testing.T, h *harness, work func()) {

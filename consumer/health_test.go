@@ -172,12 +172,12 @@ func TestOneCallThatHangsForHalfAnHourEndsLiveness(t *testing.T) {
 				}
 				keepBusy(11)
 				if w.Health().Live() {
-					t.Error("after 40 minutes: the worker is live")
+					t.Error("after 40 minutes: Live() = true, want false")
 				}
 				close(release)
 				keepBusy(1)
 				if h := w.Health(); !h.Live() {
-					t.Errorf("after the call has returned: got %v, want a live worker", h.Stalled)
+					t.Errorf("after the call returned: got %v, want a live worker", h.Stalled)
 				}
 			})
 		})
@@ -244,12 +244,12 @@ func TestCheckOrPingThatIgnoresItsContextEndsLiveness(t *testing.T) {
 				defer w.Stop()
 				elapse(6 * time.Minute)
 				if w.Health().Live() {
-					t.Error("the worker is live")
+					t.Error("Live() = true, want false")
 				}
 				close(release)
 				synctest.Wait()
 				if h := w.Health(); !h.Live() {
-					t.Errorf("after the call has returned: got %v, want a live worker", h.Stalled)
+					t.Errorf("after the call returned: got %v, want a live worker", h.Stalled)
 				}
 			})
 		})
@@ -270,11 +270,11 @@ func TestCorruptRecordIsNoOutage(t *testing.T) {
 		for minute := range 10 {
 			elapse(time.Minute)
 			if h := w.Health(); !h.Ready() {
-				t.Fatalf("minute %d: not ready for %v, want it ready", minute, h.StoreErr)
+				t.Fatalf("minute %d: got store error %v, want the worker to be ready", minute, h.StoreErr)
 			}
 		}
 		if e := r.FirstEvent("m-bad"); e.Err == nil || r.RunCount("bad") != 0 {
-			t.Errorf("got %+v, want why its message does not run", e)
+			t.Errorf("got %+v, want an error and no handler runs", e)
 		}
 		w.Stop()
 	})
@@ -304,7 +304,7 @@ func TestRecordCorruptWhileItsHandlerRuns(t *testing.T) {
 		w.Stop()
 		h.WantRuns("good", 1)
 		if e := h.FirstEvent("m-bad"); e.Disposition != queue.Abandoned || !errors.Is(e.Err, store.ErrCorrupt) {
-			t.Errorf("got %+v, want it left alone, with the reason", e)
+			t.Errorf("got %+v, want the message abandoned with ErrCorrupt", e)
 		}
 	})
 }
@@ -321,9 +321,9 @@ func TestUnusableRecordIsReported(t *testing.T) {
 		}
 	}
 	for name, spoil := range map[string]func(*harness){
-		"corrupt":      failWith(store.ErrCorrupt),
-		"newer schema": failWith(store.ErrNewerSchema),
-		"fails alone":  failWith(errPlain),
+		"corrupt":                failWith(store.ErrCorrupt),
+		"newer schema":           failWith(store.ErrNewerSchema),
+		"error for one key only": failWith(errPlain),
 		"fingerprint settings changed": func(h *harness) {
 			h.Store.Put(h.abandoned("k", store.Rerun, 1))
 			h.Config.Dedupe.Fingerprint.Version = "2"
@@ -382,14 +382,14 @@ func TestOperationThatIsAlwaysUnavailableReachesAnOperatorWhoCanFreeItsGroup(t *
 		workertest.AdvanceFakeTime(4*time.Hour + time.Minute)
 		listed, _, err := client.List(t.Context(), admin.Filter{})
 		if err != nil || len(listed) != 1 || listed[0].Key.ID != "52" || listed[0].Retry.Attempt != 0 {
-			t.Fatalf("got the list %v, %v; want 52, without a counted attempt", listed, err)
+			t.Fatalf("List() = %v, %v; want only operation 52, with no attempts counted", listed, err)
 		}
 		h.WantRuns("53", 0)
 
 		runs := h.RunCount("52")
 		workertest.AdvanceFakeTime(time.Hour) // The operator takes a while, and the worker keeps trying.
 		if h.RunCount("52") == runs {
-			t.Fatal("got no retry of the listed operation")
+			t.Fatal("the operation was not retried while it needed attention")
 		}
 		by := admin.Actor{Name: "ann", Reason: "the order was canceled"}
 		terminate := admin.Decision{Action: admin.ActionTerminate, By: by, Revision: listed[0].Revision}

@@ -101,9 +101,9 @@ func TestLimitsOfAJobWithoutADeadLetterQueue(t *testing.T) {
 		err               error
 		maxAttempts, runs int // If runs is 0, expect more than defaultAttempts.
 	}{
-		"the default does not apply": {err: errPlain},
-		"MaxAttempts holds":          {errPlain, defaultAttempts, defaultAttempts},
-		"Permanent holds":            {dedupe.Permanent(errBroken), 0, 1},
+		"default limit does not apply": {err: errPlain},
+		"explicit MaxAttempts applies": {errPlain, defaultAttempts, defaultAttempts},
+		"Permanent stops retries":      {dedupe.Permanent(errBroken), 0, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {

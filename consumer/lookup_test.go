@@ -104,13 +104,13 @@ func TestRecordWaitsForItsSourceAndThenForAnOperator(t *testing.T) {
 		for needsOperator := range 2 {
 			time.Sleep(45 * time.Minute)
 			if got := c.Health().Backlog; got.NeedsAttention != 1 || got.NeedsOperator != needsOperator {
-				t.Errorf("got %+v, want one listed record, and %d for operators", got, needsOperator)
+				t.Errorf("got %+v, want NeedsAttention = 1 and NeedsOperator = %d", got, needsOperator)
 			}
 		}
 		stop()
 		if got := strings.Count(log.String(), "reconcile_group=refunds\n"); got != 1 ||
 			s.record().Recovery.ReconcileGroup != "refunds" {
-			t.Errorf("got the reconcile group %q and the log %q, want both to name refunds once",
+			t.Errorf("got reconcile group %q and log %q, want the group refunds, logged once",
 				s.record().Recovery.ReconcileGroup, &log)
 		}
 
@@ -174,7 +174,7 @@ func TestAbandonedRunOfAnotherSourceIsNotReportedAsListed(t *testing.T) {
 		reconciler, err := reconcile.New(client, "refund", lookupAll(s.bank), reconcile.Config{
 			Observe: func(_ context.Context, e reconcile.Event) {
 				if e.Kind == reconcile.KindNeedsAttention {
-					t.Error("got KindNeedsAttention, want the record left to its source")
+					t.Error("got KindNeedsAttention, want the record left to its own source's worker")
 				}
 			},
 		})
@@ -207,10 +207,10 @@ func handlerOf[T any](h *harness) consumer.Handler {
 func TestLabelsReachTheLookupAndStayWithTheOutcome(t *testing.T) {
 	t.Parallel()
 	for name, handler := range map[string]func(*harness) consumer.Handler{
-		"method of T":             handlerOf[byValue],
-		"method of *T":            handlerOf[byPointer],
-		"method of T, gets a *T":  handlerOf[*byValue],
-		"method of *T, gets a *T": handlerOf[*byPointer],
+		"value receiver":                 handlerOf[byValue],
+		"pointer receiver":               handlerOf[byPointer],
+		"value receiver, pointer body":   handlerOf[*byValue],
+		"pointer receiver, pointer body": handlerOf[*byPointer],
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -225,7 +225,7 @@ func TestLabelsReachTheLookupAndStayWithTheOutcome(t *testing.T) {
 				h.runFor(time.Hour, handler(h))
 				h.WantState("k", store.StateCompleted)
 				if left := h.Store.PeekRecord(keyOf("k")).Labels; got != "DE-42" || left["account"] != "DE-42" {
-					t.Errorf("the lookup function got %q, and %v stayed; want DE-42 in both", got, left)
+					t.Errorf("the lookup function got %q and the record has labels %v; want DE-42 in both", got, left)
 				}
 			})
 		})
@@ -260,7 +260,7 @@ func TestNoResultCountsIfTheLookupNeedsAShortenedLabel(t *testing.T) {
 		inBubble(t, func(t *testing.T, h *harness) {
 			h.UseLookup(func(_ context.Context, q reconcile.Query) (string, bool, error) {
 				if got := q.Label("account"); got != "" {
-					t.Errorf("the lookup function got a part of the label: %q", got)
+					t.Errorf("the lookup function got a truncated label: %q", got)
 				}
 				return "another", found, nil
 			})

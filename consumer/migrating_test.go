@@ -37,13 +37,13 @@ func TestHandlerAsksTheFormerTable(t *testing.T) {
 		}
 		h.RunWorkerFor(time.Minute)
 		if len(paid) != 1 || paid["new"] != 1 {
-			t.Errorf("paid %v, want the new one, once", paid)
+			t.Errorf("got payments %v, want a single payment for the new key", paid)
 		}
 		h.WantState("new", store.StateCompleted)
 		h.WantState("lost", store.StateUnknown)
 		rec := h.Store.PeekRecord(keyOf("done"))
 		if rec.State != store.StateCompleted || rec.Result == nil || string(rec.Result.Body) != `"former receipt"` {
-			t.Errorf("got %+v, want it completed with the former result", rec)
+			t.Errorf("got %+v, want it completed with the result from the old table", rec)
 		}
 		h.WantRuns("done", 1)
 	})

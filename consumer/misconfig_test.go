@@ -69,7 +69,7 @@ func (h *harness) restart(d time.Duration) error {
 func (h *harness) wantNoAttempt(id string) {
 	h.T.Helper()
 	if rec := h.Store.PeekRecord(keyOf(id)); rec.State != store.StateRetryable || rec.Retry.Attempt != 0 {
-		h.T.Errorf("got %v after %d attempts, want it retryable with none", rec.State, rec.Retry.Attempt)
+		h.T.Errorf("got %v after %d attempts, want retryable with 0 attempts", rec.State, rec.Retry.Attempt)
 	}
 }
 
@@ -141,7 +141,7 @@ func TestRejectedCallIsAFailedAttemptAndStopsNoWorker(t *testing.T) {
 				}
 				h.WantRuns("k", 1)
 				if got := h.WantDeadLetter("m-k", c.reason).Detail; !strings.Contains(got, says) {
-					t.Errorf("got %q, want the cause", got)
+					t.Errorf("got detail %q, want it to contain the cause", got)
 				}
 			})
 		})

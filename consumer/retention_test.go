@@ -38,7 +38,7 @@ func TestFailingMessageIsDeadLetteredInTheLastTenthOfItsRetention(t *testing.T) 
 				h.Queue.Send(aged("k", 85*time.Minute))
 				defer h.StartWorker().Stop()
 				if elapse(5*time.Minute - time.Second); len(h.Queue.DeadLetters()) > 0 {
-					t.Error("got a dead letter before the last tenth")
+					t.Error("got a dead letter before the last tenth of the retention period")
 				}
 				elapse(2 * time.Second)
 				h.wantListedDeadLetter(c.reason)
@@ -58,7 +58,8 @@ func TestHoldEndsAtHalfOfTheRetention(t *testing.T) {
 		got := h.Queue.EntryByID("m-k").ReceiveTimes
 		if len(got) != 3 || got[1].Sub(m.EnqueuedAt).Round(time.Second) != 50*time.Minute ||
 			got[2].Sub(got[1]).Round(time.Second) != h.Queue.Visibility {
-			t.Errorf("got the deliveries %v, want one at half, and one a visibility timeout later", got)
+			t.Errorf("got deliveries %v, want the second halfway through the retention period "+
+				"and the third one visibility timeout later", got)
 		}
 	})
 }
@@ -120,7 +121,7 @@ func TestRateLimitedMessageWaitsUntilItsLastMinutes(t *testing.T) {
 		h.Queue.Send(aged("k", 91*time.Minute))
 		defer h.StartWorker().Stop()
 		if elapse(3 * time.Minute); len(h.Queue.DeadLetters()) > 0 {
-			t.Error("got a dead letter of healthy work that still has time")
+			t.Error("a healthy message was dead-lettered while it still had time to run")
 		}
 		elapse(2 * time.Minute)
 		h.WantDeadLetter("m-k", deadletter.RetentionEnding)

@@ -45,11 +45,11 @@ func TestSuccessOfOneRouteHidesNoFailureOfAnother(t *testing.T) {
 				t.Errorf("%v: got %+v, want refunds to fail from the start", err, refund)
 			}
 			if !mail.FailingSince.IsZero() || mail.ProviderErr != nil || mail.InFlight > 0 || len(h.Operations) != 2 {
-				t.Errorf("%v: got %+v, want healthy mails and no third operation", err, h.Operations)
+				t.Errorf("%v: got %+v, want a healthy mail route and no third operation", err, h.Operations)
 			}
 			if !h.FailingSince.Equal(refund.FailingSince) || (h.ProviderErr != nil) != outage ||
 				h.InFlight != refund.InFlight {
-				t.Errorf("%v: got %+v for the whole, want the refunds' trouble", err, h.Stats)
+				t.Errorf("%v: got overall stats %+v, want them to reflect the failing refund route", err, h.Stats)
 			}
 		})
 	}
@@ -71,7 +71,7 @@ func TestOutagesOfTwoRoutesEndAndAreLoggedApart(t *testing.T) {
 		w := s.start(s.cfg)
 		elapse(2 * time.Minute)
 		if all := w.Health().Operations; all["refund"].ProviderErr == nil || all["mail"].ProviderErr != nil {
-			t.Errorf("got %+v, want only the refunds' provider down", all)
+			t.Errorf("got %+v, want only the refund provider down", all)
 		}
 		w.Stop()
 		for _, want := range [][2]string{
@@ -82,7 +82,7 @@ func TestOutagesOfTwoRoutesEndAndAreLoggedApart(t *testing.T) {
 			if !slices.ContainsFunc(strings.Split(log.String(), "\n"), func(line string) bool {
 				return strings.Contains(line, want[0]) && strings.Contains(line, want[1])
 			}) {
-				t.Errorf("no line of the log has %q", want)
+				t.Errorf("no log line contains %q", want)
 			}
 		}
 	})
@@ -117,7 +117,7 @@ func TestOutageOfTheStoreBringsBackNoOldFailureOfAnotherRoute(t *testing.T) {
 		s.ask("mail", "k")
 		elapse(time.Minute)
 		if all := w.Health().Operations; !all["refund"].FailingSince.IsZero() || all["mail"].FailingSince.IsZero() {
-			t.Errorf("got %+v, want only mails to fail", all)
+			t.Errorf("got %+v, want only the mail route to be failing", all)
 		}
 	})
 }
@@ -139,7 +139,7 @@ func TestUnwrittenOutcomesThatFillARoutesLimitCountAsItsFailure(t *testing.T) {
 		}
 		if mail.UnwrittenOutcomes != 0 || !mail.FailingSince.IsZero() || h.UnwrittenOutcomes != 1 ||
 			h.FailingSince.IsZero() {
-			t.Errorf("got %+v for mails and %+v for the whole, want the trouble only in the whole", mail, h.Stats)
+			t.Errorf("got %+v for mail and %+v overall, want the failure only in the overall stats", mail, h.Stats)
 		}
 	})
 }
@@ -158,14 +158,14 @@ func TestBacklogAndBlockedGroupsShowUnderTheirOperation(t *testing.T) {
 		h := w.Health()
 		refund, mail, unrouted := h.Operations["refund"], h.Operations["mail"], h.Operations[""]
 		if refund.Backlog.Unknown != 1 || !refund.ReconcilerRunning || h.Backlog.Unknown != 1 {
-			t.Errorf("got %+v and %+v in all, want one unknown refund", refund, h.Backlog)
+			t.Errorf("got %+v for refunds and %+v overall, want one unknown refund", refund, h.Backlog)
 		}
 		if !mail.ReconcilerRunning || !mail.Backlog.Fresh() || mail.Backlog.NeedsAttention != 0 {
-			t.Errorf("got %+v, want a fresh count of no mails", mail)
+			t.Errorf("got %+v, want a fresh, empty backlog for the mail route", mail)
 		}
 		got := []int{refund.BlockedGroups, mail.BlockedGroups, unrouted.BlockedGroups, h.BlockedGroups}
 		if want := []int{1, 0, 1, 2}; !slices.Equal(got, want) {
-			t.Errorf("got the blocked groups %v, want %v", got, want)
+			t.Errorf("got blocked groups %v, want %v", got, want)
 		}
 	})
 }

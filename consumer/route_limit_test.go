@@ -22,7 +22,7 @@ func (s *shop) slowMails(n, workers int, takes time.Duration) {
 func (s *shop) wantWithinTheReceiveLimit() {
 	s.T.Helper()
 	if most := s.maxReceives(); most > s.limit {
-		s.T.Errorf("a message had %d receives, so SQS would have dead-lettered it", most)
+		s.T.Errorf("a message was received %d times, so SQS would have dead-lettered it", most)
 	}
 }
 
@@ -88,7 +88,7 @@ func TestLimitedRouteSpreadsOverNewWorkers(t *testing.T) {
 			}
 			elapse(10 * time.Minute)
 			if got := s.count("mail") - before; got < 48 {
-				t.Errorf("limit %d: five workers sent %d mails, and one sends 24", limit, got)
+				t.Errorf("limit %d: five workers sent %d emails, want at least 48 (one worker sends 24)", limit, got)
 			}
 		})
 	}
@@ -112,7 +112,8 @@ func TestWorkerIsNotLiveIfHungHandlersFillARoutesLimit(t *testing.T) {
 		close(returns)
 		elapse(time.Second)
 		if !early || late || !w.Health().Live() {
-			t.Errorf("live after 5 min: %t, after 7 min: %t, at the end: %t", early, late, w.Health().Live())
+			t.Errorf("Live() = %t after 5m, %t after 7m, %t after the handlers returned; want true, false, true",
+				early, late, w.Health().Live())
 		}
 	})
 }

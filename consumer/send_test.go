@@ -36,10 +36,10 @@ func TestOutboxMessageIsSentAfterTheCompletionAndBeforeTheAck(t *testing.T) {
 			"store in_progress k", "run k", "store completed k", "send paid", "store completed k", "ack m-k",
 		}
 		if got := h.Queue.Journal.All(); !slices.Equal(got, want) {
-			t.Errorf("order of calls %q, want %q", got, want)
+			t.Errorf("got calls %q, want %q", got, want)
 		}
 		if d := out.SentBatches()[0]; d.Replayed || d.Key != keyOf("k") {
-			t.Errorf("dispatch %+v, want the first run's", d)
+			t.Errorf("got batch %+v, want one from the first run", d)
 		}
 		again := message("k", `{"amount":1}`)
 		again.ID = "again"
@@ -56,7 +56,7 @@ func TestOutboxMessageIsSentAfterTheCompletionAndBeforeTheAck(t *testing.T) {
 			t.Errorf("got %+v, want a replay that sends nothing", e)
 		}
 		if c := w.Counts(); c.OutboxSent != 1 || c.OutboxFailed != 0 {
-			t.Errorf("counts %d sent, %d unsent, want 1 and 0", c.OutboxSent, c.OutboxFailed)
+			t.Errorf("got %d sent and %d failed, want 1 and 0", c.OutboxSent, c.OutboxFailed)
 		}
 		h.WantQueueEmpty()
 	})
@@ -86,23 +86,23 @@ func TestOutboxMessageThatFailsHoldsUpTheAck(t *testing.T) {
 		h.WantQueueEmpty()
 		es := h.EventsFor("m-k")
 		if len(es) != failures+1 {
-			t.Fatalf("%d deliveries, want %d", len(es), failures+1)
+			t.Fatalf("got %d deliveries, want %d", len(es), failures+1)
 		}
 		for i, e := range es[:failures] {
 			if e.Disposition != queue.Nacked || !e.OutboxFailed || e.Err == nil ||
 				e.Delay < 8*time.Second || e.Delay > 9*time.Second<<i || e.Skipped != (i > 0) {
-				t.Errorf("delivery %d: got %+v, want it requeued for its messages", i+1, e)
+				t.Errorf("delivery %d: got %+v, want a delayed nack because the outbox send failed", i+1, e)
 			}
 		}
 		d := out.SentBatches()
 		if len(d) != 1 || !d[0].Replayed {
-			t.Errorf("sent %+v, want one dispatch that says it is a replay's", d)
+			t.Errorf("sent %+v, want one batch marked as replayed", d)
 		}
 		if c := w.Counts(); c.OutboxFailed != failures || c.OutboxSent != 1 || c.Ran != 1 {
-			t.Errorf("counts %+v", c)
+			t.Errorf("got counts %+v, want one run, one successful send and every failed send counted", c)
 		}
 		if rec := h.Store.PeekRecord(keyOf("k")); rec.HasUnsentMessages() {
-			t.Error("the record does not know that they were sent")
+			t.Error("the record still has unsent outbox messages")
 		}
 	})
 }
@@ -125,7 +125,7 @@ func TestOutboxMessageThatCannotBeSentForADay(t *testing.T) {
 		d := h.WantDeadLetter("m-k", deadletter.OutboxUnsent)
 		n := len(h.EventsFor("m-k"))
 		if n < 24 || n > 70 || d.State != rules.StateCompleted || !strings.Contains(d.RedriveAdvice, "skipped") {
-			t.Errorf("%d receives and the dead letter %+v; want about 35 of them, and what to do", n, d.Settlement)
+			t.Errorf("got %d receives and dead letter %+v, want about 35 receives and redrive advice", n, d.Settlement)
 		}
 		again := message("k", `{"amount":1}`)
 		again.ID = "moved back"
@@ -134,7 +134,7 @@ func TestOutboxMessageThatCannotBeSentForADay(t *testing.T) {
 		h.RunWorkerFor(2 * time.Hour)
 		h.WantRuns("k", 1)
 		if n := len(out.SentBatches()); n != 1 || h.Store.PeekRecord(keyOf("k")).HasUnsentMessages() {
-			t.Errorf("sent %d times, want once when it was moved back", n)
+			t.Errorf("sent %d times, want once, after the redrive", n)
 		}
 	})
 }
@@ -153,7 +153,7 @@ func TestOutboxMessageOfALostMessage(t *testing.T) {
 		h.RunWorkerFor(5 * time.Second)
 		if e := h.FirstEvent("m-k"); e.Disposition != queue.Abandoned || !e.OutboxFailed ||
 			h.Queue.CallCount("nack") != 0 {
-			t.Errorf("got %+v after %d requeues, want it left alone", e, h.Queue.CallCount("nack"))
+			t.Errorf("got %+v after %d requeues, want the message abandoned", e, h.Queue.CallCount("nack"))
 		}
 	})
 }
@@ -174,7 +174,7 @@ func TestOutboxMessageIsSentDuringTheStop(t *testing.T) {
 		elapse(time.Second)
 		w.Stop()
 		if n := len(out.SentBatches()); n != 1 {
-			t.Errorf("sent %d times, want once, although the drain was over", n)
+			t.Errorf("sent %d times, want once even though DrainTimeout elapsed", n)
 		}
 		h.WantQueueEmpty()
 	})
@@ -193,7 +193,7 @@ func TestOutboxMessageThatIsLostIsADeadLetter(t *testing.T) {
 		h.WantRuns("k", 0)
 		d := h.WantDeadLetter("m-k", deadletter.OutboxLost)
 		if !strings.Contains(d.RedriveAdvice, "by hand") || d.State != rules.StateCompleted {
-			t.Errorf("dead letter %+v, want what to do", d.Settlement)
+			t.Errorf("got dead letter %+v, want state completed and advice on manual recovery", d.Settlement)
 		}
 	})
 }
@@ -212,7 +212,7 @@ func TestSendersErrorIsLoggedWithoutItsText(t *testing.T) {
 		got := log.String()
 		if strings.Contains(got, "paid") || strings.Contains(got, "order-of-ann") ||
 			!strings.Contains(got, "*errors.errorString") {
-			t.Errorf("got the log %s, want the error's type, and neither payload nor key", got)
+			t.Errorf("got log %s, want the error type but not the payload or the key", got)
 		}
 	})
 }
