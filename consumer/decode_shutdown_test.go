@@ -81,7 +81,7 @@ func TestFunctionInterruptedByShutdownReturnsItsMessage(t *testing.T) {
 	forEachInterruptedFunction(t, func(t *testing.T, h *harness) {
 		w := h.StartWorker()
 		elapse(time.Second)
-		if took := w.Stop(); took > 0 && h.Config.FingerprintInput == nil { // Only FingerprintInput may delay it.
+		if took := w.Stop(); took > 0 && h.Config.FingerprintInput == nil { // FingerprintInput may delay shutdown.
 			t.Errorf("shutdown took %v, want it to be immediate", took)
 		}
 		wantDispositions(t, h.Events, "nacked")

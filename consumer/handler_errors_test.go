@@ -181,7 +181,8 @@ func TestWrappedDeclineStaysOneAlthoughItsTextQuotesAnOpenStatus(t *testing.T) {
 	}
 }
 
-// cutRequest simulates a request that is canceled after it reaches the provider. Like net/http, it returns an error that wraps the context's cause.
+// cutRequest simulates a request that is canceled after it reaches the provider. Like net/http, it returns an error
+// that wraps the context's cause.
 func cutRequest(ctx context.Context) error {
 	<-ctx.Done()
 	return &url.Error{Op: "Post", URL: "https://bank.example", Err: context.Cause(ctx)}
