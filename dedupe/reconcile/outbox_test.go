@@ -26,7 +26,7 @@ func (f *fleet) sendingProcess() (p *process, sent *atomic.Int64) {
 	return p, sent
 }
 
-// invokeFor is one invocation of a scheduled function.
+// invokeFor simulates one invocation of a scheduled function with a timeout of d.
 func (p *process) invokeFor(d time.Duration) {
 	p.f.t.Helper()
 	ctx, cancel := context.WithTimeout(p.f.t.Context(), d)
@@ -113,7 +113,7 @@ func TestASilentDestinationDelaysNoLookup(t *testing.T) {
 	})
 }
 
-// A faultyWrites store calls fault in place of each write of an outbox record.
+// faultyWrites is a store that calls fault instead of writing any record that has outbox messages.
 type faultyWrites struct {
 	store.Store
 

@@ -22,8 +22,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// The lookup waits for the maximum latency from the end of the lease, or from the owner's last write if that came
-// later.
+// The maximum latency is measured from the lease's expiry or the owner's last write, whichever is later.
 func TestTheLookupWaitsForTheMaxLatency(t *testing.T) {
 	t.Parallel()
 	for name, late := range map[string]time.Duration{"crash": 0, "its owner wrote after its lease": 61 * time.Second} {
@@ -31,7 +30,7 @@ func TestTheLookupWaitsForTheMaxLatency(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				client, start := newClient(t, memstore.New(), withoutLookups), time.Now()
-				var lookedUp time.Duration // read when the reconciler has stopped
+				var lookedUp time.Duration // read only after the reconciler stops
 				by := lookupRecovery(func(context.Context, reconcile.Query) (string, bool, error) {
 					lookedUp = time.Since(start)
 					return "", false, nil
@@ -47,7 +46,7 @@ func TestTheLookupWaitsForTheMaxLatency(t *testing.T) {
 							time.Sleep(late)
 							return "", errClosed
 						}))
-					// The lease was renewed last at 60 s, so that it ends at 120 s, later than the owner's word.
+					// The lease was last renewed at 60s, so it expires at 120s, after the owner's last write.
 					want = 180 * time.Second
 				}
 				for range 400 {
@@ -63,7 +62,8 @@ func TestTheLookupWaitsForTheMaxLatency(t *testing.T) {
 	}
 }
 
-// A hint is acted on when it is due, long before the list is read, and costs one read however often it comes.
+// A key passed to Enqueue is processed as soon as it is due, without waiting for the next poll of the attention list.
+// Enqueuing it repeatedly costs at most one read.
 func TestHint(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -71,11 +71,11 @@ func TestHint(t *testing.T) {
 		client, b := newClient(t, records, withoutLookups), newBank()
 		dies(t, client, 1, begins(t, b, true))
 		time.Sleep(70 * time.Second)
-		claim(t, client, 1) // found abandoned
+		claim(t, client, 1) // This claim detects that the record was abandoned.
 		r := newTestReconciler(t, client, lookupRecovery(b.lookup),
 			with(func(c *config) { c.AttentionPollInterval, c.ScanInterval = 24*time.Hour, reconcile.NeverScan }))
 		defer startReconciler(t, r)()
-		synctest.Wait() // the first reading of the list is over
+		synctest.Wait() // Let the first poll of the attention list finish.
 		records.loads.Store(0)
 		for range 45 {
 			r.Enqueue(keyOf(1))
@@ -85,7 +85,7 @@ func TestHint(t *testing.T) {
 		if got := stateOf(t, client, 1); got != store.StateUnknown {
 			t.Fatalf("%v before the maximum latency is over", got)
 		}
-		if n := records.loads.Load(); n > 2 { // this test's own, and at most one
+		if n := records.loads.Load(); n > 2 { // one by stateOf, and at most one by the reconciler
 			t.Errorf("%d reads for 90 hints", n)
 		}
 		time.Sleep(10 * time.Second)
@@ -95,7 +95,8 @@ func TestHint(t *testing.T) {
 	})
 }
 
-// Ended in a lookup whose result is there: the result is written. One that is canceled resolves nothing.
+// If a lookup returns a result during shutdown, the result is still written. A lookup that returns a cancellation error
+// leaves the outcome unknown.
 func TestEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -126,7 +127,8 @@ func TestEnd(t *testing.T) {
 	})
 }
 
-// Lookups that hang are left behind, up to a bound that stops the lookups and not the process.
+// The reconciler abandons hung lookups. Once their number reaches a limit, it stops starting new ones but keeps
+// running.
 func TestHungLookupsAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -155,13 +157,12 @@ func TestHungLookupsAreBounded(t *testing.T) {
 	})
 }
 
-// What a reconciler planned for a record says nothing of what became of it since:
-// an outcome that is unknown anew is looked up when it is due,
-// not when the reconciler would have looked at the attempt before.
+// A record can change after the reconciler has scheduled its next check. If a new attempt leaves the outcome unknown,
+// the lookup must run when it is due, not at the time that was scheduled for the previous attempt.
 func TestAnEarlierPlanDelaysNoLookup(t *testing.T) {
 	t.Parallel()
 	for name, earlier := range map[string]func(*testing.T, *dedupe.Client, *testReconciler){
-		// As when the scan finds a worker that stalls, which then gives its operation back.
+		// This happens when the scan finds a stalled worker that later releases its claim.
 		"retryable, to be looked at in a day": func(t *testing.T, client *dedupe.Client, r *testReconciler) {
 			t.Helper()
 			dedupetest.RunHandler(t.Context(), claim(t, client, 1).Operation,
@@ -189,7 +190,7 @@ func TestAnEarlierPlanDelaysNoLookup(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				client, b := newClient(t, memstore.New(), withoutLookups), newBank()
-				var known atomic.Bool // read by the reconciler while this test goes on
+				var known atomic.Bool // read concurrently by the reconciler
 				r := newTestReconciler(t, client,
 					lookupRecovery(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
 						if !known.Load() {
@@ -202,7 +203,7 @@ func TestAnEarlierPlanDelaysNoLookup(t *testing.T) {
 				known.Store(true)
 				dies(t, client, 1, begins(t, b, true))
 				time.Sleep(66 * time.Second)
-				claim(t, client, 1) // its message comes back
+				claim(t, client, 1) // The message is redelivered.
 				r.Enqueue(keyOf(1))
 				time.Sleep(3 * time.Minute)
 				if got := stateOf(t, client, 1); got != store.StateCompleted {
@@ -213,7 +214,8 @@ func TestAnEarlierPlanDelaysNoLookup(t *testing.T) {
 	}
 }
 
-// If the clocks of this machine and the store differ, the maximum latency and the back-off are longer by as much.
+// Clock skew between the process and the store extends both the maximum latency and the backoff by the size of the
+// skew.
 func TestTheMaxLatencyOnAClockThatIsWrong(t *testing.T) {
 	t.Parallel()
 	for name, ahead := range map[string]time.Duration{"ahead": 10 * time.Minute, "behind": -10 * time.Minute} {
@@ -242,7 +244,7 @@ func TestTheMaxLatencyOnAClockThatIsWrong(t *testing.T) {
 	}
 }
 
-// The scan finds what the engine's clock says is over, and nothing else.
+// When the clocks differ, the scan uses the engine's clock to decide which records are overdue.
 func TestTheScanOnAClockThatIsWrong(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -266,8 +268,8 @@ func TestTheScanOnAClockThatIsWrong(t *testing.T) {
 	})
 }
 
-// One lookup that hangs keeps one goroutine for itself and nothing else: others go on being resolved, and its
-// record is looked up again when it has returned.
+// A hung lookup ties up only its own goroutine. Other records are still resolved, and the affected record is looked up
+// again only after the hung call returns.
 func TestALookupThatHangsIsNotRepeated(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -307,7 +309,7 @@ func TestALookupThatHangsIsNotRepeated(t *testing.T) {
 	})
 }
 
-// The scan finds an abandoned record, and the attention list finds an unknown one.
+// The two states cover both ways of finding a record: the scan (in progress) and the attention list (unknown).
 func TestCorruptRecordIsReportedOnceAndResolvedAfterItsRepair(t *testing.T) {
 	t.Parallel()
 	for _, state := range []store.State{store.StateInProgress, store.StateUnknown} {
@@ -328,7 +330,7 @@ func TestCorruptRecordIsReportedOnceAndResolvedAfterItsRepair(t *testing.T) {
 				})))
 			time.Sleep(6 * time.Hour)
 			synctest.Wait()
-			n := strings.Count(log.String(), "\n") // After the repair, the client logs what it finds.
+			n := strings.Count(log.String(), "\n") // Count now, because the client logs more after the repair.
 			setOwner(t, records, "restored")
 			time.Sleep(2 * time.Hour)
 			stop()
@@ -342,7 +344,7 @@ func TestCorruptRecordIsReportedOnceAndResolvedAfterItsRepair(t *testing.T) {
 	}
 }
 
-// setOwner changes the record as another program would.
+// setOwner overwrites the record's lease owner directly in the store, as an external program might.
 func setOwner(t *testing.T, records *memstore.Store, owner string) {
 	t.Helper()
 	rec, err := records.Load(t.Context(), keyOf(1))
@@ -355,13 +357,13 @@ func setOwner(t *testing.T, records *memstore.Store, owner string) {
 	}
 }
 
-// What cannot be sent is tried less and less often, and what never can be is left to operators, who are told once.
+// Failed sends are retried with backoff. Messages that can never be sent are reported once and left to an operator.
 func TestWhatCannotBeSent(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		err         error
-		lost        bool // what is to be sent is no longer in the store
+		lost        bool // whether the outbox messages are missing from the store
 		least, most int
 	}{
 		"for now":          {errors.New("no route"), false, 12, 20},

@@ -23,8 +23,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A failed lookup is retried after 30 s, 1 min, … 1 h, by all reconcilers together; then it is left to operators, and
-// nobody asks any more.
+// All reconcilers share one backoff schedule for a failed lookup: 30s, 1m, and so on, up to 1h. After MaxLookups
+// attempts, they give up and leave the record to an operator.
 func TestBackOffAndGivingUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -51,12 +51,12 @@ func TestBackOffAndGivingUp(t *testing.T) {
 			gaps = append(gaps, at[i].Sub(at[i-1]).Truncate(10*time.Second))
 		}
 		m := time.Minute
-		// The first covers lookup, grace and write.
+		// The first delay exceeds 30s because it must cover the lookup, the grace period and the write.
 		want := []time.Duration{50 * time.Second, m, 2 * m, 4 * m, 8 * m, 16 * m, 32 * m, 60 * m, 60 * m}
 		if !slices.Equal(gaps, want) {
 			t.Errorf("asked after %v, want %v", gaps, want)
 		}
-		// The reconcilers share the list, so only those that have held it know the record.
+		// The reconcilers take turns polling the attention list, so some of them may never see the record.
 		givenUp, stillUnknown := w.of(reconcile.KindGivenUp), w.of(reconcile.KindStillUnknown)
 		if givenUp < 1 || givenUp > len(stops) || stillUnknown != 10 {
 			t.Errorf("told %d given up, %d still unknown; want at most one by each reconciler, and 10",
@@ -69,8 +69,8 @@ func TestBackOffAndGivingUp(t *testing.T) {
 	})
 }
 
-// Three reconcilers of three processes over one table: found by the index and by the scan, looked up once,
-// resolved once, whatever responses of the table are lost.
+// Reconcilers in three processes share one table. Whether a record is found through the index or by the scan, it is
+// looked up once and resolved once, even though some DynamoDB responses are lost.
 func TestThreeReconcilersOverOneTable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -80,7 +80,7 @@ func TestThreeReconcilersOverOneTable(t *testing.T) {
 			dies(t, client, i, begins(t, b, i%2 == 0))
 		}
 		time.Sleep(2 * time.Minute)
-		for i := range 20 { // those of which a redelivery came are in the index, the others only the scan finds
+		for i := range 20 { // A redelivery adds these records to the index. Only the scan can find the rest.
 			claim(t, client, i)
 		}
 		lost := awstest.DropResponse("PutItem")
@@ -116,7 +116,7 @@ func TestThreeReconcilersOverOneTable(t *testing.T) {
 	})
 }
 
-// Nearly all listed records belong to another operation, and must not hide the few of this one.
+// Nearly all records on the attention list belong to another operation. The reconciler must still count all of its own.
 func TestCountingAHundredThousandListedRecordsIsCheap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -163,7 +163,8 @@ func TestCountingAHundredThousandListedRecordsIsCheap(t *testing.T) {
 	})
 }
 
-// newTable makes a table in this process, and gives a way to open it as one more worker does.
+// newTable creates a table in an in-process fake of DynamoDB. Each call to open returns a new store for that table,
+// simulating a separate worker.
 func newTable(t *testing.T) (open func() *dynamo.Store, server *awstest.Server) {
 	t.Helper()
 	server = awstest.New()

@@ -23,8 +23,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// What died before its effect runs once, what died after it is completed without a run: asked twice, and by three at
-// once.
+// An operation that crashed before its side effect runs again, whereas one that crashed after it is completed without a
+// rerun. Each is looked up only once, even with three reconcilers running.
 func TestCrashBeforeAndAfterTheEffect(t *testing.T) {
 	t.Parallel()
 	for name, by := range map[string]func(*bank) dedupe.Recovery{
@@ -38,7 +38,7 @@ func TestCrashBeforeAndAfterTheEffect(t *testing.T) {
 				dies(t, client, "before", begins(t, b, false))
 				dies(t, client, "after", begins(t, b, true))
 				time.Sleep(66 * time.Second)
-				for _, id := range []string{"before", "after"} { // the redelivery finds them abandoned
+				for _, id := range []string{"before", "after"} { // A redelivery detects that they were abandoned.
 					if a := claim(t, client, id); a.Outcome != outcome.Unknown {
 						t.Errorf("%s: got %v, want pending", id, a.Outcome)
 					}
@@ -66,7 +66,7 @@ func TestCrashBeforeAndAfterTheEffect(t *testing.T) {
 	}
 }
 
-// A healthy job of ten minutes is never touched, whatever its lease says in between.
+// The reconciler leaves a healthy ten-minute job alone, even though the job outlasts its initial lease.
 func TestALiveLeaseIsNeverTouched(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -130,7 +130,7 @@ func with(f func(*config)) config {
 	return cfg
 }
 
-// After an outage: 500 runs whose leases have ended, 300 of them paid, and one lookup that hangs.
+// An outage leaves 500 operations with expired leases, 300 of which have already paid. One of the lookups hangs.
 // Reported elsewhere: after an outage, unsafe work was retried until it succeeded.
 // https://techecho.bigdataflowing.com/en/item/6415220
 func TestAfterAnOutage(t *testing.T) {
@@ -145,7 +145,7 @@ func TestAfterAnOutage(t *testing.T) {
 		stopped, stop := context.WithCancel(t.Context())
 		ask := lookupRecovery(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
 			id, found, err := b.lookup(ctx, q)
-			// Stopped somewhere in the middle; of two lookups at once neither may see the count at 120.
+			// Cancel partway through. Use >= because concurrent lookups might never see a count of exactly 120.
 			if b.lookups() >= 120 {
 				stop()
 			}
@@ -187,7 +187,7 @@ func TestAfterAnOutage(t *testing.T) {
 	})
 }
 
-// A wrong id, a panic and an error resolve nothing.
+// The outcome stays unknown if the lookup returns an invalid ID, panics, or returns an error.
 func TestLookupsThatResolveNothing(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -234,7 +234,7 @@ func TestLookupsThatResolveNothing(t *testing.T) {
 	}
 }
 
-// A stop gives lookups under way their time, and takes nothing new.
+// On shutdown, in-flight lookups have LookupDrainTimeout to finish, and no new ones are started.
 func TestLookupsAreDrained(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -279,7 +279,7 @@ func TestLookupsAreDrained(t *testing.T) {
 	}
 }
 
-// A run once that was stopped between two segments has not looked at everything, and says so.
+// If RunOnce is canceled between two segments, it must return an error because the scan is incomplete.
 func TestARunOnceThatIsStoppedSaysSo(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -305,7 +305,7 @@ func TestARunOnceThatIsStoppedSaysSo(t *testing.T) {
 	})
 }
 
-// A callback or a store that ends its goroutine, as a test's FailNow does, strands nothing.
+// Records are still resolved if a callback or the store calls runtime.Goexit, as t.FailNow does.
 func TestAGoroutineThatEnds(t *testing.T) {
 	t.Parallel()
 	for _, where := range []string{"observe", "load", "list"} {
@@ -316,14 +316,14 @@ func TestAGoroutineThatEnds(t *testing.T) {
 				client := newClient(t, records, withoutLookups)
 				suspects(t, client, 1)
 				time.Sleep(5 * time.Minute)
-				var ended atomic.Bool // by whichever goroutine of the reconciler comes first
+				var ended atomic.Bool // set by the first reconciler goroutine to reach a Goexit call
 				silent := true
 				records.failing(func(call string) error {
 					if call == "load" && where == "load" && ended.CompareAndSwap(false, true) {
 						runtime.Goexit()
 					}
 					if call == "troubled" && where == "list" && !ended.Load() {
-						return errDown // told to Observe
+						return errDown // This triggers a call to Observe.
 					}
 					return nil
 				})
@@ -352,7 +352,7 @@ func TestAGoroutineThatEnds(t *testing.T) {
 	}
 }
 
-// With RedactErrors the log quotes no error of the application, and still names the record of each incident.
+// With RedactErrors, the log omits the text of application errors, but each line still identifies its record.
 func TestTheLogQuotesNoPayload(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

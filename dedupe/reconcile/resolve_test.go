@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// The owner comes back while it is looked up: it knows best, and the result is thrown away.
+// If the owner records its outcome while a lookup is in progress, the owner wins and the lookup result is discarded.
 func TestResolutionIsDiscardedWhenTheOwnerReports(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -27,13 +27,13 @@ func TestResolutionIsDiscardedWhenTheOwnerReports(t *testing.T) {
 		by := lookupRecovery(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
 			close(lookedUp)
 			<-reported
-			return b.lookup(ctx, q) // the bank knows of nothing: a wrong result by now
+			return b.lookup(ctx, q) // This returns "not found", which is now wrong.
 		})
 		op := claim(t, client, 1).Operation
 		go func() {
 			defer close(reported)
 			dedupetest.RunHandler(t.Context(), op, inStep(func(context.Context, string) (string, error) {
-				records.failing(func(string) error { return errDown }) // cut off, so that its lease passes
+				records.failing(func(string) error { return errDown }) // Disconnect the owner so that its lease expires.
 				<-lookedUp
 				records.failing(func(string) error { return nil })
 				return "its own", nil
@@ -54,9 +54,9 @@ func TestResolutionIsDiscardedWhenTheOwnerReports(t *testing.T) {
 	})
 }
 
-// The reconciler reads a run without a step, so it only wants to list it.
-// Then the owner's delayed write of a step lands.
-// A lookup would now have no lease, and under Void no new keys.
+// The reconciler reads a record with no steps, so it intends only to add it to the attention list. Then a delayed write
+// from the owner adds a step. The reconciler must start over before looking that step up, because it has not yet
+// acquired a lease or, with Void, generated new keys.
 func TestStepBetweenReadAndTakeIsAskedAboutOnlyAfterAnotherTake(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -74,7 +74,7 @@ func TestStepBetweenReadAndTakeIsAskedAboutOnlyAfterAnotherTake(t *testing.T) {
 			}
 		})
 		records.failing(func(call string) error {
-			if call == "swap" && records.loads.Load() > 0 { // Earlier writes are those of checkpoints.
+			if call == "swap" && records.loads.Load() > 0 { // Writes before the first load are checkpoints.
 				lateStep()
 			}
 			return nil
@@ -96,8 +96,8 @@ func TestStepBetweenReadAndTakeIsAskedAboutOnlyAfterAnotherTake(t *testing.T) {
 	})
 }
 
-// Who asked for the last time died before it could say so: whoever meets the record says it, once, and nobody asks any
-// more.
+// A reconciler crashes during the last allowed lookup, before it can report KindGivenUp. The next reconciler to see the
+// record reports that event once and does not run another lookup.
 func TestALastLookupIsNotLostWithoutAWord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -127,7 +127,7 @@ func TestALastLookupIsNotLostWithoutAWord(t *testing.T) {
 	})
 }
 
-// A result that is known is written although the store is out for a moment, or its own responses are lost.
+// A lookup result is still written if the store is briefly unavailable or the response to the write is lost.
 func TestAResolutionIsNotLost(t *testing.T) {
 	t.Parallel()
 	for _, call := range []string{"swap", "response of swap"} {
@@ -159,7 +159,7 @@ func TestAResolutionIsNotLost(t *testing.T) {
 	}
 }
 
-// What a stop kept from being read is nobody's to leave to operators: the next pass looks at it.
+// If cancellation interrupts the read of a record, the next pass must retry it instead of leaving it to an operator.
 func TestWhatAStopInterruptedIsLookedAtByTheNextPass(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -186,8 +186,8 @@ func TestWhatAStopInterruptedIsLookedAtByTheNextPass(t *testing.T) {
 	})
 }
 
-// Two reconcilers read a record at once, one takes it and dies: the other asks when that lease is over,
-// not an hour later.
+// Two reconcilers read a record concurrently, and one of them acquires the lease and crashes. The other must run the
+// lookup when that lease expires, not an hour later.
 func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -197,7 +197,7 @@ func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		taken := false
 		mine.failing(func(call string) error {
-			if call == "swap" && !taken { // between this reconciler's read and its take
+			if call == "swap" && !taken { // after this reconciler reads the record, before it acquires the lease
 				taken = true
 				_, err := engine.BeginReconcile(t.Context(), dedupetest.EngineOf(client), keyOf(1),
 					engine.ReconcileOptions{Lease: time.Minute, ReconcileGroup: reconcileGroup})
@@ -217,7 +217,8 @@ func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 	})
 }
 
-// While too many lookups hang nothing is taken: a record must not be given up without having been looked up.
+// While too many lookups are hung, the reconciler must not lease records. Each lease counts as an attempt, so it could
+// otherwise give up on a record without ever looking it up.
 func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -252,7 +253,7 @@ func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
 	})
 }
 
-// A sender that waits for as long as it may must not keep a worker forever.
+// A sender that blocks until its context is done must not tie up a worker forever.
 func TestSendingEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -280,8 +281,8 @@ func TestSendingEnds(t *testing.T) {
 	})
 }
 
-// The lookup functions of one operation would not find the steps of another,
-// and their "not found" would repeat its effect.
+// One operation's lookup functions would report another operation's steps as "not found", which would cause the side
+// effect to be repeated.
 func TestAskIfDueAsksOnlyAboutADueRecordOfItsOwnOperation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -25,23 +25,23 @@ import (
 
 const segments = 256
 
-// forbiddenTenant has keys that no process may read, although the lists show them.
+// forbiddenTenant is a tenant whose records appear in List results but cannot be loaded by any process.
 const forbiddenTenant = "other"
 
-// A fleet is a table with the processes that reconcile it.
+// A fleet simulates several processes that reconcile the same table.
 type fleet struct {
 	t     *testing.T
 	table *memstore.Store
 
-	pages        atomic.Int64 // of scans
-	readings     atomic.Int64 // of the attention list
-	loads, saves atomic.Int64 // of checkpoints
+	pages        atomic.Int64 // scan pages read
+	readings     atomic.Int64 // polls of the attention list
+	loads, saves atomic.Int64 // checkpoint reads and writes
 
 	mu   sync.Mutex
-	read []int // the segments, in the order of their reads
+	read []int // segment numbers, in the order they were read
 }
 
-// A process is one member of a fleet, and its way to the table.
+// A process is one member of a fleet. It wraps the shared table to count calls and inject failures.
 type process struct {
 	store.Store
 
@@ -50,7 +50,7 @@ type process struct {
 	group       *reconcile.Reconciler
 	events      watch
 
-	// These can be set before start.
+	// Optional settings. Set them before calling serving.
 	reconcileGroup string
 	cfg            reconcile.Config
 	sender         store.Sender
@@ -115,7 +115,8 @@ func (p *process) List(ctx context.Context, q store.Query) (store.Page, error) {
 	return p.f.table.List(ctx, q)
 }
 
-// serving builds the process's group. Unless find is set, its provider has every payment.
+// serving creates a reconciler for each operation and joins them into p.group. Unless p.lookup is set, every lookup
+// finds the payment.
 func (p *process) serving(operations ...string) *process {
 	t := p.f.t
 	t.Helper()
@@ -145,7 +146,7 @@ func (p *process) serving(operations ...string) *process {
 	return p
 }
 
-// start runs the process until stop is called, or the test ends.
+// start runs the process until stop is called or the test ends.
 func (p *process) start() (stop func()) {
 	ctx, cancel := context.WithCancel(p.f.t.Context())
 	var running sync.WaitGroup
@@ -158,7 +159,8 @@ func (p *process) start() (stop func()) {
 	return stop
 }
 
-// abandon leaves records that only a scan finds: their workers have died in a step, and their messages are gone.
+// abandon creates n records that only a scan can find, as if their workers had crashed during a step and their messages
+// had been lost.
 func (f *fleet) abandon(source, operation string, n int) (keys []dedupe.Key) {
 	f.t.Helper()
 	now := time.Now().UTC().Truncate(time.Millisecond).Add(-time.Hour)
@@ -198,7 +200,7 @@ func TestOneScanServesAllOperationsAndProcesses(t *testing.T) {
 		operations := strings.Split("abcdefghij", "")
 		for range 4 {
 			f.process().serving(operations...).start()
-			operations = append(operations[1:], operations[0]) // Their order does not matter.
+			operations = append(operations[1:], operations[0]) // The order of the operations must not matter.
 		}
 		time.Sleep(time.Hour)
 		pages, loads, saves := f.pages.Load(), f.loads.Load(), f.saves.Load()
@@ -328,7 +330,7 @@ func TestProcessThatCannotUseTheCheckpointScansAlone(t *testing.T) {
 	t.Parallel()
 	for _, reads := range []bool{false, true} {
 		inFleet(t, func(t *testing.T, f *fleet) {
-			stop := f.process().serving("a").start() // It leaves a position, which must not hold the next one back.
+			stop := f.process().serving("a").start() // Its checkpoint must not hold back the next process.
 			time.Sleep(time.Minute)
 			stop()
 			keys, p := f.abandon(reconcileGroup, "a", 100), f.process().serving("a")
@@ -344,7 +346,8 @@ func TestProcessThatCannotUseTheCheckpointScansAlone(t *testing.T) {
 	}
 }
 
-// Otherwise a former holder would show its last count forever, and raise an alert about its age.
+// If scan results were not shared, a process that no longer runs the scan would report its last count forever and
+// trigger a staleness alert.
 func TestEveryProcessKnowsTheResultOfTheLastScan(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {

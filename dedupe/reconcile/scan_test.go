@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// Records that nobody will ever ask for again: their messages are gone.
+// The messages for these records are lost, so there is no redelivery and only the scan can find them.
 func TestWhatNoListHolds(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -38,7 +38,7 @@ func TestWhatNoListHolds(t *testing.T) {
 		}, store.StateCompleted, false},
 		"in progress, nothing started": {withoutLookups, func(t *testing.T, client *dedupe.Client, _ *bank) {
 			t.Helper()
-			// The first claim of a Call starts its step, so the second attempt dies.
+			// The first claim of a Call also starts its step, so only a later attempt can crash with no step started.
 			dedupetest.RunHandler(t.Context(), claim(t, client, 1).Operation,
 				dedupetest.HandlerReturning(errors.New("boom")))
 			dies(t, client, 1, func(context.Context, *dedupe.Operation) {})
@@ -84,7 +84,7 @@ func TestWhatNoListHolds(t *testing.T) {
 	}
 }
 
-// Messages of an operation whose worker died before it sent them, and whose own message is gone.
+// The worker crashed before sending its outbox messages, and the incoming message is never redelivered.
 func TestUnsentMessagesAreSent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -129,7 +129,8 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 	})
 }
 
-// A redelivery can complete an operation just before the reconciler looks at it. That run sends the messages.
+// A redelivery can complete an operation just before the reconciler checks it. The reconciler must leave the outbox
+// messages to that worker until its lease expires.
 func TestALookLeavesMessagesToTheRunThatMadeThem(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -155,7 +156,7 @@ func TestALookLeavesMessagesToTheRunThatMadeThem(t *testing.T) {
 	})
 }
 
-// A store that fails in any call is tried again, and ends nothing.
+// If a store call fails or panics, the reconciler keeps running and retries it.
 func TestStoreOutage(t *testing.T) {
 	t.Parallel()
 	for _, call := range []string{"load", "swap", "troubled", "panic in load", "panic in troubled"} {
@@ -197,7 +198,7 @@ func TestStoreOutage(t *testing.T) {
 	}
 }
 
-// A store that can list nothing is told of, and hints still work.
+// If the store does not support listing, the reconciler reports an error, but Enqueue still works.
 func TestStoreThatListsNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -217,7 +218,8 @@ func TestStoreThatListsNothing(t *testing.T) {
 	})
 }
 
-// Processes that are restarted all the time find everything between them, though each sees little.
+// A series of short-lived processes eventually finds every record, even though each scans only a small part of the
+// table.
 func TestTheScanOfShortLives(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -240,8 +242,8 @@ func TestTheScanOfShortLives(t *testing.T) {
 	})
 }
 
-// After an error the scan goes on where it was: else a store that fails now and again hides whatever comes late in a
-// segment.
+// After an error, the scan resumes where it left off. Otherwise, intermittent store failures would keep it from ever
+// reaching the end of a segment.
 func TestTheScanGoesOnAfterAnError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -271,7 +273,7 @@ func TestTheScanGoesOnAfterAnError(t *testing.T) {
 	})
 }
 
-// A segment that can never be read to its end does not keep the others from being read.
+// A segment that always fails does not prevent the other segments from being scanned.
 func TestTheScanPassesOverWhatItCannotRead(t *testing.T) {
 	t.Parallel()
 	for _, once := range []bool{false, true} {
@@ -306,7 +308,7 @@ func TestTheScanPassesOverWhatItCannotRead(t *testing.T) {
 	}
 }
 
-// The rate holds over many small segments too.
+// ScanRate is enforced even when the records are spread over many small segments.
 func TestSmallSegmentsArePaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -20,15 +20,15 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A largeTable pretends to hold completed records of 424 bytes. Each page, of up to 1 MB, takes 100 ms.
+// A largeTable simulates a table of completed records, 424 bytes each. A page holds up to 1 MB and takes 100ms to read.
 type largeTable struct {
 	*counted
 
 	size       store.TableSize
-	down       atomic.Bool  // no page can be read
-	sizeErrors atomic.Int64 // how many more calls of Size fail
+	down       atomic.Bool  // makes every scan request fail
+	sizeErrors atomic.Int64 // number of upcoming Size calls that will fail
 
-	zeroSize bool // as after PostgreSQL has lost its statistics
+	zeroSize bool // makes Size report zero, as PostgreSQL does after losing its statistics
 
 	mu                          sync.Mutex
 	read, inFlight, maxInFlight int64
@@ -91,7 +91,8 @@ func (l *largeTable) reconciler(t *testing.T, cfg reconcile.Config) *testReconci
 		config{Config: cfg, Logger: slog.New(slog.DiscardHandler)})
 }
 
-// A deployment returns a function that lets it work for five minutes.
+// A deployment sets up a reconciler in a simulated environment. Each call to tick advances time by five minutes and
+// returns the backlog.
 type deployment func(*testing.T, *largeTable, reconcile.Config) (tick func() reconcile.Backlog)
 
 func inContainer(t *testing.T, s *largeTable, cfg reconcile.Config) func() reconcile.Backlog {
@@ -104,7 +105,8 @@ func inContainer(t *testing.T, s *largeTable, cfg reconcile.Config) func() recon
 	}
 }
 
-// onLambda has the Terraform module's schedule, and its timeout less the adapter's reserve. Each start is cold.
+// onLambda simulates a scheduled Lambda function with a cold start on every invocation. It uses the Terraform module's
+// schedule and timeout, minus the time that the Lambda adapter reserves.
 func onLambda(t *testing.T, s *largeTable, cfg reconcile.Config) func() reconcile.Backlog {
 	t.Helper()
 	return func() reconcile.Backlog {
