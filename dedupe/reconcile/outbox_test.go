@@ -58,7 +58,7 @@ func TestListedMessagesAreResentWithoutAScan(t *testing.T) {
 		p.serving("a").start()
 		time.Sleep(time.Minute)
 		if told := p.events.of(reconcile.KindSent); sent.Load() != 3 || told != 3 {
-			t.Errorf("sent %d and reported %d, want the 3 of its own operation", sent.Load(), told)
+			t.Errorf("sent %d messages and reported %d, want only the 3 from operation a", sent.Load(), told)
 		}
 	})
 }
@@ -72,7 +72,7 @@ func TestAShortInvocationGetsPastASilentDestination(t *testing.T) {
 		p.cfg.ScanInterval = reconcile.NeverScan
 		p.serving("a").invokeFor(10 * time.Second)
 		if failed := p.events.of(reconcile.KindNotSent); sent.Load() != 20 || failed == 0 {
-			t.Errorf("sent %d and reported %d failures, want 20 and some", sent.Load(), failed)
+			t.Errorf("sent %d and reported %d failures, want 20 and at least 1", sent.Load(), failed)
 		}
 	})
 }
@@ -147,7 +147,7 @@ func TestMessagesGoOutOnceWhileWritesFail(t *testing.T) {
 				p.serving("a").start()
 				time.Sleep(90 * time.Minute)
 				if failed := p.events.of(reconcile.KindNotSent); sent.Load() != 1 || failed < 2 {
-					t.Errorf("sent %d copies in %d tries, want 1 in several", sent.Load(), failed)
+					t.Errorf("sent %d copies in %d attempts, want 1 copy in several attempts", sent.Load(), failed)
 				}
 			})
 		})

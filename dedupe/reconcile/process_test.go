@@ -25,7 +25,7 @@ import (
 // The maximum latency is measured from the lease's expiry or the owner's last write, whichever is later.
 func TestTheLookupWaitsForTheMaxLatency(t *testing.T) {
 	t.Parallel()
-	for name, late := range map[string]time.Duration{"crash": 0, "its owner wrote after its lease": 61 * time.Second} {
+	for name, late := range map[string]time.Duration{"crash": 0, "owner writes after a lease period": 61 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -55,7 +55,7 @@ func TestTheLookupWaitsForTheMaxLatency(t *testing.T) {
 				}
 				stop()
 				if lookedUp < want || lookedUp > want+2*time.Second {
-					t.Errorf("asked after %v, want %v", lookedUp, want)
+					t.Errorf("lookup ran after %v, want %v", lookedUp, want)
 				}
 			})
 		})
@@ -83,14 +83,14 @@ func TestHint(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		if got := stateOf(t, client, 1); got != store.StateUnknown {
-			t.Fatalf("%v before the maximum latency is over", got)
+			t.Fatalf("state is %v before the maximum latency has elapsed, want unknown", got)
 		}
 		if n := records.loads.Load(); n > 2 { // one by stateOf, and at most one by the reconciler
-			t.Errorf("%d reads for 90 hints", n)
+			t.Errorf("got %d reads for 90 Enqueue calls, want at most 2", n)
 		}
 		time.Sleep(10 * time.Second)
 		if got := stateOf(t, client, 1); got != store.StateCompleted {
-			t.Errorf("%v, want completed", got)
+			t.Errorf("state is %v, want completed", got)
 		}
 	})
 }
@@ -122,7 +122,7 @@ func TestEnd(t *testing.T) {
 		stop()
 		a, c := stateOf(t, client, "resolved"), stateOf(t, client, "cancelled")
 		if a != store.StateCompleted || c != store.StateUnknown {
-			t.Errorf("%v and %v, want completed and unknown", a, c)
+			t.Errorf("states are %v and %v, want completed and unknown", a, c)
 		}
 	})
 }
@@ -147,12 +147,12 @@ func TestHungLookupsAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 		if c := r.Counts(); c.HungNow != 10 || c.Hung != 10 || c.StillUnknown != 20 {
-			t.Errorf("%+v, want 10 that hang and 20 still unknown", c)
+			t.Errorf("got %+v, want 10 hung lookups and 20 outcomes still unknown", c)
 		}
 		close(hang)
 		synctest.Wait()
 		if c := r.Counts(); c.HungNow != 0 || c.Retryable != 0 {
-			t.Errorf("%+v, want none that hangs, and no late result taken", c)
+			t.Errorf("got %+v, want no hung lookups and all late results ignored", c)
 		}
 	})
 }
@@ -163,7 +163,7 @@ func TestAnEarlierPlanDelaysNoLookup(t *testing.T) {
 	t.Parallel()
 	for name, earlier := range map[string]func(*testing.T, *dedupe.Client, *testReconciler){
 		// This happens when the scan finds a stalled worker that later releases its claim.
-		"retryable, to be looked at in a day": func(t *testing.T, client *dedupe.Client, r *testReconciler) {
+		"retryable, next check in a day": func(t *testing.T, client *dedupe.Client, r *testReconciler) {
 			t.Helper()
 			dedupetest.RunHandler(t.Context(), claim(t, client, 1).Operation,
 				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
@@ -172,7 +172,7 @@ func TestAnEarlierPlanDelaysNoLookup(t *testing.T) {
 			r.Enqueue(keyOf(1))
 			time.Sleep(time.Minute)
 		},
-		"unknown, to be looked up in an hour": func(t *testing.T, client *dedupe.Client, _ *testReconciler) {
+		"unknown, next lookup in an hour": func(t *testing.T, client *dedupe.Client, _ *testReconciler) {
 			t.Helper()
 			dies(t, client, 1, begins(t, newBank(), false))
 			time.Sleep(6 * time.Hour)
@@ -207,7 +207,7 @@ func TestAnEarlierPlanDelaysNoLookup(t *testing.T) {
 				r.Enqueue(keyOf(1))
 				time.Sleep(3 * time.Minute)
 				if got := stateOf(t, client, 1); got != store.StateCompleted {
-					t.Errorf("four minutes after its worker died it is %v, want completed", got)
+					t.Errorf("state is %v four minutes after the worker crashed, want completed", got)
 				}
 			})
 		})
@@ -237,7 +237,7 @@ func TestTheMaxLatencyOnAClockThatIsWrong(t *testing.T) {
 				stop()
 				if len(lookedUp) != 2 || lookedUp[0] < gap+2*time.Minute ||
 					lookedUp[0] > gap+122*time.Second || lookedUp[1]-lookedUp[0] > gap+57*time.Second {
-					t.Errorf("asked after %v, want it after 12 min, and 10 min 55 s later", lookedUp)
+					t.Errorf("lookups ran after %v, want one after 12m and another 10m55s later", lookedUp)
 				}
 			})
 		})
@@ -262,7 +262,7 @@ func TestTheScanOnAClockThatIsWrong(t *testing.T) {
 		time.Sleep(10 * time.Hour)
 		stop()
 		if early != 0 || w.of(reconcile.KindNeedsAttention) != 1 || w.of(reconcile.KindError) != 0 {
-			t.Errorf("listed %d times before AttentionAfter, and told %+v; want it listed once after it",
+			t.Errorf("record listed %d times before AttentionAfter, events: %+v; want it listed once, afterward",
 				early, w.events)
 		}
 	})
@@ -295,16 +295,16 @@ func TestALookupThatHangsIsNotRepeated(t *testing.T) {
 			suspects(t, client, i)
 			time.Sleep(10 * time.Minute)
 			if got := stateOf(t, client, i); got != store.StateRetryable {
-				t.Fatalf("%v after %d h, want retryable: %+v", got, i, r.Counts())
+				t.Fatalf("state is %v after %d hours, want retryable: %+v", got, i, r.Counts())
 			}
 		}
 		if n := r.Counts().HungNow; n != 1 || lookedUp.Load() != 1 {
-			t.Errorf("%d lookups hang of %d that were started, want one", n, lookedUp.Load())
+			t.Errorf("%d of %d lookups are hung, want 1 of 1", n, lookedUp.Load())
 		}
 		close(hang)
 		time.Sleep(2 * time.Hour)
 		if got := stateOf(t, client, "hangs"); got != store.StateRetryable || lookedUp.Load() != 2 {
-			t.Errorf("%v after %d lookups, want retryable by a second one", got, lookedUp.Load())
+			t.Errorf("state is %v after %d lookups, want retryable after 2", got, lookedUp.Load())
 		}
 	})
 }
@@ -366,9 +366,9 @@ func TestWhatCannotBeSent(t *testing.T) {
 		lost        bool // whether the outbox messages are missing from the store
 		least, most int
 	}{
-		"for now":          {errors.New("no route"), false, 12, 20},
-		"since it is lost": {nil, true, 1, 1},
-		"as it is set up":  {fmt.Errorf("%w: no such queue", dedupe.ErrMisconfigured), false, 12, 20},
+		"transient error":  {errors.New("no route"), false, 12, 20},
+		"lost messages":    {nil, true, 1, 1},
+		"misconfiguration": {fmt.Errorf("%w: no such queue", dedupe.ErrMisconfigured), false, 12, 20},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -399,7 +399,7 @@ func TestWhatCannotBeSent(t *testing.T) {
 				}
 				for i := 2; i < len(w.at); i++ {
 					if gap, before := w.at[i].Sub(w.at[i-1]), w.at[i-1].Sub(w.at[i-2]); gap < before {
-						t.Errorf("pause %d is %v after %v, want none that is shorter", i, gap, before)
+						t.Errorf("retry delay %d is %v, want at least the previous delay of %v", i, gap, before)
 					}
 				}
 			})

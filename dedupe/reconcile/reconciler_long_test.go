@@ -54,17 +54,17 @@ func TestBackOffAndGivingUp(t *testing.T) {
 		// The first delay exceeds 30s because it must cover the lookup, the grace period and the write.
 		want := []time.Duration{50 * time.Second, m, 2 * m, 4 * m, 8 * m, 16 * m, 32 * m, 60 * m, 60 * m}
 		if !slices.Equal(gaps, want) {
-			t.Errorf("asked after %v, want %v", gaps, want)
+			t.Errorf("delays between lookups are %v, want %v", gaps, want)
 		}
 		// The reconcilers take turns polling the attention list, so some of them may never see the record.
 		givenUp, stillUnknown := w.of(reconcile.KindGivenUp), w.of(reconcile.KindStillUnknown)
 		if givenUp < 1 || givenUp > len(stops) || stillUnknown != 10 {
-			t.Errorf("told %d given up, %d still unknown; want at most one by each reconciler, and 10",
+			t.Errorf("got %d KindGivenUp and %d KindStillUnknown events, want 1 to 3 and 10",
 				givenUp, stillUnknown)
 		}
 		found, err := dedupetest.EngineOf(client).List(t.Context(), store.Query{Attention: true})
 		if err != nil || len(found.Records) != 1 {
-			t.Errorf("listed %v, %v; want it listed for operators", found.Records, err)
+			t.Errorf("got %v, %v; want the record on the attention list", found.Records, err)
 		}
 	})
 }
@@ -157,7 +157,7 @@ func TestCountingAHundredThousandListedRecordsIsCheap(t *testing.T) {
 		}
 		for _, r := range all {
 			if b := r.Backlog(); !b.Fresh() || b.NeedsOperator != own {
-				t.Errorf("got %+v, want a fresh count of %d for operators", b, own)
+				t.Errorf("got %+v, want a fresh backlog with %d records that need an operator", b, own)
 			}
 		}
 	})

@@ -40,7 +40,7 @@ func TestCrashBeforeAndAfterTheEffect(t *testing.T) {
 				time.Sleep(66 * time.Second)
 				for _, id := range []string{"before", "after"} { // A redelivery detects that they were abandoned.
 					if a := claim(t, client, id); a.Outcome != outcome.Unknown {
-						t.Errorf("%s: got %v, want pending", id, a.Outcome)
+						t.Errorf("%s: got %v, want unknown", id, a.Outcome)
 					}
 				}
 				for range 3 {
@@ -52,7 +52,7 @@ func TestCrashBeforeAndAfterTheEffect(t *testing.T) {
 				}
 				rec, _ := engine.FromClient(client).Load(t.Context(), keyOf("after"))
 				if rec.State != store.StateCompleted || string(rec.Result.Body) != `"found"` {
-					t.Errorf("after the effect: %+v, want completed with what the bank says", rec)
+					t.Errorf("after the effect: %+v, want completed with the bank's result", rec)
 				}
 				if got := pay(t, client, b, "before"); got != store.StateCompleted {
 					t.Errorf("run again: %v, want completed", got)
@@ -84,7 +84,7 @@ func TestALiveLeaseIsNeverTouched(t *testing.T) {
 				return dedupe.Result{}, ctx.Err()
 			})
 		if got.State != store.StateCompleted || b.lookups() != 0 {
-			t.Errorf("%v after %d lookups, want completed and none: %v", got.State, b.lookups(), got.Err)
+			t.Errorf("state is %v after %d lookups, want completed after 0; error: %v", got.State, b.lookups(), got.Err)
 		}
 	})
 }
@@ -158,7 +158,7 @@ func TestAfterAnOutage(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		first, err := r.RunOnce(stopped)
 		if err == nil || first.Completed+first.Retryable >= 499 {
-			t.Errorf("stopped: %+v, %v", first, err)
+			t.Errorf("canceled RunOnce returned %+v, %v; want partial progress and an error", first, err)
 		}
 		time.Sleep(2 * time.Minute)
 		second, err := r.RunOnce(t.Context())
@@ -172,10 +172,10 @@ func TestAfterAnOutage(t *testing.T) {
 			t.Errorf("%d retryable, want 200", free)
 		}
 		if got := stateOf(t, client, 7); got != store.StateUnknown || first.Hung+second.Hung == 0 {
-			t.Errorf("the one whose lookup hangs is %v, %+v; want unknown and told", got, second)
+			t.Errorf("record with the hung lookup is %v, counts are %+v; want unknown and a reported hang", got, second)
 		}
 		if b.payments() != 300 {
-			t.Errorf("%d payments, want 300: nothing runs by itself", b.payments())
+			t.Errorf("got %d payments, want 300: the reconciler must not rerun handlers", b.payments())
 		}
 		seen := map[string]int{}
 		for _, id := range b.lookedUp {
@@ -195,7 +195,7 @@ func TestLookupsThatResolveNothing(t *testing.T) {
 		kind reconcile.Kind
 		says string
 	}{
-		"too long an id": {
+		"an oversized ID": {
 			lookupRecovery(func(context.Context, reconcile.Query) (string, bool, error) {
 				return strings.Repeat("x", 257), true, nil
 			}),
@@ -223,11 +223,11 @@ func TestLookupsThatResolveNothing(t *testing.T) {
 					t.Fatal(err)
 				}
 				if got := stateOf(t, client, 1); got != store.StateUnknown {
-					t.Errorf("%v, want unknown", got)
+					t.Errorf("state is %v, want unknown", got)
 				}
 				if len(w.events) != 1 || w.events[0].Kind != c.kind || w.events[0].Err == nil ||
 					!strings.Contains(w.events[0].Err.Error(), c.says) {
-					t.Errorf("told %+v, want %s with %q", w.events, c.kind, c.says)
+					t.Errorf("got events %+v, want %s with %q", w.events, c.kind, c.says)
 				}
 			})
 		})
@@ -241,8 +241,8 @@ func TestLookupsAreDrained(t *testing.T) {
 		needs, want time.Duration
 		state       store.State
 	}{
-		"in time": {4 * time.Second, 4 * time.Second, store.StateCompleted},
-		"cut off": {time.Hour, 15 * time.Second, store.StateUnknown},
+		"finishes in time":          {4 * time.Second, 4 * time.Second, store.StateCompleted},
+		"exceeds the drain timeout": {time.Hour, 15 * time.Second, store.StateUnknown},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -272,7 +272,7 @@ func TestLookupsAreDrained(t *testing.T) {
 					t.Errorf("stopped after %v with %d more lookups, want %v and none", took, len(lookedUp), c.want)
 				}
 				if rec, err := engine.FromClient(client).Load(t.Context(), key); err != nil || rec.State != c.state {
-					t.Errorf("%v, %v, want %v", rec.State, err, c.state)
+					t.Errorf("got %v, %v; want %v", rec.State, err, c.state)
 				}
 			})
 		})
@@ -345,7 +345,7 @@ func TestAGoroutineThatEnds(t *testing.T) {
 				time.Sleep(10 * time.Minute)
 				stop()
 				if got := stateOf(t, client, 1); got != store.StateRetryable || !ended.Load() {
-					t.Errorf("%v (ended: %t), want retryable", got, ended.Load())
+					t.Errorf("state is %v (Goexit called: %t), want retryable", got, ended.Load())
 				}
 			})
 		})
@@ -384,16 +384,16 @@ func TestTheLogQuotesNoPayload(t *testing.T) {
 		lines := strings.Split(strings.TrimSpace(b.String()), "\n")
 		if len(lines) != 3 || strings.Contains(b.String(), "Jane") ||
 			strings.Contains(b.String(), "error=") || strings.Count(b.String(), " err=") != 2 {
-			t.Errorf("logged\n%s", b.String())
+			t.Errorf("want three lines with errors redacted, got:\n%s", b.String())
 		}
 		for _, line := range lines {
 			if !strings.Contains(line, "operation=pay key_hash=") { // These keys have no tenant.
-				t.Errorf("%q names no record", line)
+				t.Errorf("log line %q does not identify the record", line)
 			}
 		}
 		for _, e := range w.events {
 			if e.Err != nil && !errors.Is(e.Err, secret) {
-				t.Errorf("Observe got %v, want the error itself", e.Err)
+				t.Errorf("Observe got %v, want the unredacted error", e.Err)
 			}
 		}
 	})

@@ -46,10 +46,10 @@ func TestResolutionIsDiscardedWhenTheOwnerReports(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		rec, err := engine.FromClient(other).Load(t.Context(), keyOf(1))
 		if err != nil || rec.State != store.StateCompleted || string(rec.Result.Body) != `"its own"` {
-			t.Errorf("%+v, %v; want completed by its owner", rec, err)
+			t.Errorf("got %+v, %v; want the record completed by its owner", rec, err)
 		}
 		if w.of(reconcile.KindDiscarded) != 1 || w.of(reconcile.KindResolved) != 0 || b.lookups() != 1 {
-			t.Errorf("told %+v, want one result thrown away", w.snapshot())
+			t.Errorf("got events %+v, want one discarded result", w.snapshot())
 		}
 	})
 }
@@ -81,7 +81,7 @@ func TestStepBetweenReadAndTakeIsAskedAboutOnlyAfterAnotherTake(t *testing.T) {
 		})
 		find := func(ctx context.Context, q reconcile.Query) (string, bool, error) {
 			if recordOf(t, client, 1).Reconcile.Owner == "" {
-				t.Error("got a lookup of a record that nobody has taken")
+				t.Error("lookup ran without a reconcile lease on the record")
 			}
 			return b.lookup(ctx, q)
 		}
@@ -114,7 +114,7 @@ func TestALastLookupIsNotLostWithoutAWord(t *testing.T) {
 		stop := startReconciler(t, r)
 		time.Sleep(10 * time.Minute)
 		if n := w.of(reconcile.KindGivenUp); n != 0 {
-			t.Error("given up while the last lookup may still return")
+			t.Error("reconciler gave up while the last lookup could still return")
 		}
 		for range 100 {
 			time.Sleep(time.Minute)
@@ -122,7 +122,7 @@ func TestALastLookupIsNotLostWithoutAWord(t *testing.T) {
 		}
 		stop()
 		if n := w.of(reconcile.KindGivenUp); n != 1 || b.lookups() != 0 {
-			t.Errorf("told %d times with %d lookups, want once and none", n, b.lookups())
+			t.Errorf("got %d KindGivenUp events and %d lookups, want 1 and 0", n, b.lookups())
 		}
 	})
 }
@@ -152,7 +152,7 @@ func TestAResolutionIsNotLost(t *testing.T) {
 				c, err := newTestReconciler(t, client, by,
 					with(func(c *config) { c.Observe = w.observe })).RunOnce(t.Context())
 				if err != nil || c.Completed != 1 || c.Errors+c.Discarded != 0 || b.lookups() != 1 {
-					t.Errorf("%+v, %v, %d lookups; want completed by one", c, err, b.lookups())
+					t.Errorf("got %+v, %v after %d lookups; want 1 record completed after 1 lookup", c, err, b.lookups())
 				}
 			})
 		})
@@ -177,11 +177,11 @@ func TestWhatAStopInterruptedIsLookedAtByTheNextPass(t *testing.T) {
 		})
 		r := newTestReconciler(t, client, lookupRecovery(b.lookup), settings)
 		if c, _ := r.RunOnce(ctx); c.Retryable != 0 {
-			t.Fatalf("%+v, want none resolved", c)
+			t.Fatalf("got %+v, want no records resolved", c)
 		}
 		store.failing(func(string) error { return nil })
 		if c, err := r.RunOnce(t.Context()); err != nil || c.Retryable != 1 {
-			t.Errorf("%+v, %v; want one retryable", c, err)
+			t.Errorf("got %+v, %v; want one retryable record", c, err)
 		}
 	})
 }
@@ -212,7 +212,7 @@ func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 		time.Sleep(3 * time.Minute)
 		stop()
 		if got := stateOf(t, client, 1); !taken || got != store.StateRetryable {
-			t.Errorf("%v (taken by another: %t), want retryable", got, taken)
+			t.Errorf("state is %v (leased by another reconciler: %t), want retryable", got, taken)
 		}
 	})
 }
@@ -248,7 +248,7 @@ func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
 			lookups += rec.Reconcile.Attempts
 		}
 		if lookups != 5 {
-			t.Errorf("taken %d times, want 5: as often as a lookup could start", lookups)
+			t.Errorf("got %d reconcile attempts, want 5 (one for each lookup that started)", lookups)
 		}
 	})
 }
@@ -276,7 +276,7 @@ func TestSendingEnds(t *testing.T) {
 		suspects(t, client, 2)
 		time.Sleep(5 * time.Minute)
 		if got := stateOf(t, client, 2); got != store.StateRetryable {
-			t.Errorf("another record is %v, want retryable meanwhile", got)
+			t.Errorf("second record is %v, want retryable despite the blocked sender", got)
 		}
 	})
 }
@@ -297,11 +297,11 @@ func TestAskIfDueAsksOnlyAboutADueRecordOfItsOwnOperation(t *testing.T) {
 			return engine.HooksOf(r).LookupIfDue(t.Context(), recordOf(t, client, 1))
 		}
 		if lookups("pay") {
-			t.Error("it asked before the maximum latency was over")
+			t.Error("LookupIfDue ran a lookup before the maximum latency had elapsed")
 		}
 		time.Sleep(3 * time.Minute)
 		if lookups("refund") {
-			t.Error("it looked up another operation")
+			t.Error("LookupIfDue looked up a record that belongs to another operation")
 		}
 		if tried, state := lookups("pay"), stateOf(t, client, 1); !tried || state != store.StateRetryable {
 			t.Errorf("got %v and %v, want a lookup that makes the record retryable", tried, state)

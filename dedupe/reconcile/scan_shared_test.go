@@ -190,7 +190,7 @@ func (f *fleet) wantResolved(keys []dedupe.Key) {
 		}
 	}
 	if open > 0 {
-		f.t.Errorf("got %d of %d records of %s unresolved, want none", open, len(keys), keys[0].Operation)
+		f.t.Errorf("%d of %d records are unresolved for operation %s, want 0", open, len(keys), keys[0].Operation)
 	}
 }
 
@@ -222,14 +222,14 @@ func TestProcessesThatDifferScanForThemselves(t *testing.T) {
 	t.Parallel()
 	sender := outbox.SendFunc(func(context.Context, store.OutboxBatch) error { return nil })
 	for name, other := range map[string]func(*process) *process{
-		"another operation": func(p *process) *process { return p.serving("a", "c") },
-		"one more":          func(p *process) *process { return p.serving("a", "b", "c") },
-		"another group": func(p *process) *process {
+		"different operation": func(p *process) *process { return p.serving("a", "c") },
+		"extra operation":     func(p *process) *process { return p.serving("a", "b", "c") },
+		"different group": func(p *process) *process {
 			p.reconcileGroup = "another shop"
 			return p.serving("a", "b")
 		},
-		"a sender": func(p *process) *process { p.sender = sender; return p.serving("a", "b") },
-		"another ScanInterval": func(p *process) *process {
+		"with a sender": func(p *process) *process { p.sender = sender; return p.serving("a", "b") },
+		"different ScanInterval": func(p *process) *process {
 			p.cfg.ScanInterval = time.Hour / 2
 			return p.serving("a", "b")
 		},
@@ -242,7 +242,7 @@ func TestProcessesThatDifferScanForThemselves(t *testing.T) {
 				two.start()
 				time.Sleep(61 * time.Minute)
 				if a, b := one.scans.Load(), two.scans.Load(); a < segments || b < segments {
-					t.Errorf("got %d and %d pages, want a whole scan by each", a, b)
+					t.Errorf("got %d and %d pages, want a full scan by each process", a, b)
 				}
 			})
 		})
@@ -278,7 +278,7 @@ func TestNextProcessGoesOnWhereAStoppedOneWas(t *testing.T) {
 			}
 		}
 		if len(f.read) < segments {
-			t.Errorf("got %d pages, want a whole scan", len(f.read))
+			t.Errorf("got %d pages, want a full scan", len(f.read))
 		}
 	})
 }
@@ -290,7 +290,7 @@ func TestAnotherProcessTakesTheScanOver(t *testing.T) {
 			p.noSave.Store(true)
 			stop()
 		},
-		"from one that cannot scan": func(p *process, _ func()) { p.noScan.Store(true) },
+		"from a process that cannot scan": func(p *process, _ func()) { p.noScan.Store(true) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -340,7 +340,7 @@ func TestProcessThatCannotUseTheCheckpointScansAlone(t *testing.T) {
 			time.Sleep(61 * time.Minute)
 			f.wantResolved(keys)
 			if p.events.of(reconcile.KindError) == 0 {
-				t.Error("got no error")
+				t.Error("the checkpoint failure was not reported")
 			}
 		})
 	}

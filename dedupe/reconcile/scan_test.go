@@ -65,12 +65,12 @@ func TestWhatNoListHolds(t *testing.T) {
 				time.Sleep(20 * time.Hour)
 				if c.troubled && stateOf(t, client, 1) == store.StateRetryable &&
 					w.of(reconcile.KindNeedsAttention) != 0 {
-					t.Errorf("listed before AttentionAfter had passed")
+					t.Errorf("record was listed before AttentionAfter had passed")
 				}
 				time.Sleep(10 * time.Hour)
 				rec, err := engine.FromClient(client).Load(t.Context(), keyOf(1))
 				if err != nil || rec.State != c.want || (rec.Attention.Reasons != 0) != c.troubled {
-					t.Errorf("%v, troubled %v, %v; want %v, troubled: %t",
+					t.Errorf("got state %v, attention reasons %v, error %v; want %v, needs attention: %t",
 						rec.State, rec.Attention.Reasons, err, c.want, c.troubled)
 				}
 				if want := map[bool]int{true: 1}[c.troubled]; w.of(reconcile.KindNeedsAttention) != want {
@@ -114,17 +114,17 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 		})))()
 		time.Sleep(time.Minute)
 		if w.of(reconcile.KindNotSent) != 0 {
-			t.Errorf("sent while the run that made them may still be at it")
+			t.Errorf("reconciler tried to send the messages while their worker could still be sending them")
 		}
 		time.Sleep(time.Minute)
 		if w.of(reconcile.KindNotSent) == 0 {
-			t.Error("a failed sending was not told")
+			t.Error("the failed send was not reported")
 		}
 		down.Store(0)
 		time.Sleep(time.Hour)
 		one, two, told := sent["one"].Load(), sent["two"].Load(), w.of(reconcile.KindSent)
 		if one != 1 || two != 1 || told != 1 {
-			t.Errorf("sent %d and %d times, told %d times; want once", one, two, told)
+			t.Errorf("messages were sent %d and %d times and reported %d times, want once each", one, two, told)
 		}
 	})
 }
@@ -147,11 +147,11 @@ func TestALookLeavesMessagesToTheRunThatMadeThem(t *testing.T) {
 		r.Enqueue(keyOf(1))
 		time.Sleep(time.Minute)
 		if n := sent.Load(); n != 0 {
-			t.Errorf("sent %d times during the run's lease", n)
+			t.Errorf("sent %d times before the worker's lease expired, want 0", n)
 		}
 		time.Sleep(time.Minute)
 		if n := sent.Load(); n != 1 {
-			t.Errorf("sent %d times after the run's lease, want once", n)
+			t.Errorf("sent %d times after the worker's lease expired, want once", n)
 		}
 	})
 }
@@ -185,7 +185,7 @@ func TestStoreOutage(t *testing.T) {
 					with(func(c *config) { c.Observe = w.observe })))()
 				time.Sleep(10 * time.Minute)
 				if w.of(reconcile.KindError) == 0 || w.of(reconcile.KindResolved) != 0 {
-					t.Errorf("told %d errors and %d resolved, want errors only",
+					t.Errorf("reported %d errors and %d resolutions, want errors only",
 						w.of(reconcile.KindError), w.of(reconcile.KindResolved))
 				}
 				store.failing(func(string) error { return nil })
@@ -213,7 +213,7 @@ func TestStoreThatListsNothing(t *testing.T) {
 		r.Enqueue(keyOf(1))
 		time.Sleep(time.Second)
 		if got := stateOf(t, client, 1); got != store.StateCompleted || w.of(reconcile.KindError) == 0 {
-			t.Errorf("%v after %+v; want completed, and the list told of", got, w.snapshot())
+			t.Errorf("got state %v and events %+v, want completed and a listing error", got, w.snapshot())
 		}
 	})
 }
@@ -268,7 +268,7 @@ func TestTheScanGoesOnAfterAnError(t *testing.T) {
 		time.Sleep(time.Hour)
 		stop()
 		if n := b.lookups(); n != 200 {
-			t.Errorf("%d of 200 were found", n)
+			t.Errorf("scan found %d records, want 200", n)
 		}
 	})
 }
@@ -291,7 +291,7 @@ func TestTheScanPassesOverWhatItCannotRead(t *testing.T) {
 			}))
 			if once {
 				if _, err := r.RunOnce(t.Context()); err == nil {
-					t.Error("no error, though a segment was not read")
+					t.Error("RunOnce succeeded even though a segment could not be read")
 				}
 			} else {
 				stop := startReconciler(t, r)
@@ -299,10 +299,10 @@ func TestTheScanPassesOverWhatItCannotRead(t *testing.T) {
 				stop()
 			}
 			if n := b.lookups(); n < 60 || n >= 100 {
-				t.Errorf("once %t: %d of 100 were found, want those of three segments", once, n)
+				t.Errorf("once=%t: found %d of 100 records, want those in the three readable segments", once, n)
 			}
 			if w.of(reconcile.KindScanLate) == 0 {
-				t.Errorf("once %t: the skipped segment raises no ticket", once)
+				t.Errorf("once=%t: no KindScanLate event was reported for the skipped segment", once)
 			}
 		})
 	}
@@ -323,7 +323,7 @@ func TestSmallSegmentsArePaced(t *testing.T) {
 			t.Error(err)
 		}
 		if took := time.Since(start); took < 19*time.Second || took > 23*time.Second {
-			t.Errorf("it took %v, want 1000 records at 50 a second", took)
+			t.Errorf("scan took %v, want about 20s (1000 records at 50 per second)", took)
 		}
 	})
 }

@@ -157,7 +157,7 @@ func TestScanEndsOnTimeAndNeverDelaysTheList(t *testing.T) {
 					}
 				}
 				if took := b.ScannedAt.Sub(began); took < c.want*9/10 || took > c.want*11/10 {
-					t.Errorf("got a scan of %v, want about %v", took, c.want)
+					t.Errorf("scan took %v, want about %v", took, c.want)
 				}
 				if read := table.total(); read < c.records-segments || read > c.records*11/10 {
 					t.Errorf("got %d reads, want each of %d records once", read, c.records)
@@ -179,7 +179,7 @@ func TestLargeTableIsScannedOnceADay(t *testing.T) {
 			return table.total()
 		}
 		if ended, resting, next := readBy(21), readBy(23), readBy(25); resting != ended || next == ended {
-			t.Errorf("got %d, %d and %d reads after 21, 23 and 25 hours, want a rest between scans",
+			t.Errorf("got %d, %d and %d reads after 21, 23 and 25 hours, want a pause between scans",
 				ended, resting, next)
 		}
 	})
@@ -193,13 +193,13 @@ func TestScanStaysWithinItsLimits(t *testing.T) {
 		capacity, sizeErrors   int64
 		rate, readers          int64
 	}{
-		"ScanRate":             {cfg: reconcile.Config{ScanRate: 300}, onDemand: true, rate: 300, readers: 1},
-		"no checkpoint":        {noCheckpoint: true, onDemand: true, rate: 100, readers: 1},
-		"a long ScanInterval":  {cfg: reconcile.Config{ScanInterval: 2400 * time.Hour}, rate: 700, readers: 1},
-		"fixed capacity":       {rate: 20_000, readers: 2},
-		"provisioned":          {capacity: 400, rate: 1930, readers: 1},
-		"after errors of Size": {capacity: 400, sizeErrors: 2, rate: 1930, readers: 2},
-		"on demand":            {onDemand: true, rate: 70_000, readers: 4},
+		"ScanRate":            {cfg: reconcile.Config{ScanRate: 300}, onDemand: true, rate: 300, readers: 1},
+		"no checkpoint":       {noCheckpoint: true, onDemand: true, rate: 100, readers: 1},
+		"a long ScanInterval": {cfg: reconcile.Config{ScanInterval: 2400 * time.Hour}, rate: 700, readers: 1},
+		"fixed capacity":      {rate: 20_000, readers: 2},
+		"provisioned":         {capacity: 400, rate: 1930, readers: 1},
+		"after Size errors":   {capacity: 400, sizeErrors: 2, rate: 1930, readers: 2},
+		"on demand":           {onDemand: true, rate: 70_000, readers: 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
