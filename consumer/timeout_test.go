@@ -111,7 +111,7 @@ func TestTimeoutInAStepLeavesItInDoubt(t *testing.T) {
 	t.Parallel()
 	for name, report := range map[string]func(error) error{
 		"plain": func(err error) error { return err },
-		// An HTTP client returns the cause of the context, and the request may have arrived all the same.
+		// An HTTP client returns the context's cancellation cause even if the request reached the server.
 		"unavailable": func(err error) error { return dedupe.Unavailable(&url.Error{Op: "Post", Err: err}) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -134,7 +134,7 @@ func TestNoStepBeginsAfterTheTimeout(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Timeout, h.Config.Recovery = time.Minute, dedupe.SameKey(24*time.Hour)
-		var paid, booked []int // the runs in which that happened
+		var paid, booked []int // the handler runs in which each step executed
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if _, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
 				paid = append(paid, h.RunCount("k"))

@@ -32,7 +32,7 @@ func TestConfigDefaults(t *testing.T) {
 	}
 }
 
-// Every problem is reported at once, relations between settings too.
+// NewClient reports all configuration problems in a single error, including conflicts between settings.
 func TestConfigReportsEveryProblem(t *testing.T) {
 	t.Parallel()
 	_, err := dedupe.NewClient(nil, dedupe.Config{
@@ -53,7 +53,8 @@ func TestConfigReportsEveryProblem(t *testing.T) {
 	}
 }
 
-// Combinations under which a healthy owner would lose its lease, or a window end too soon, are rejected.
+// NewClient rejects settings that would make a healthy owner lose its lease or the deduplication window expire too
+// soon.
 // Reported elsewhere: a reaper killed healthy jobs with slow heartbeats. https://github.com/hurttlocker/o8/issues/1585
 func TestConfigRelations(t *testing.T) {
 	t.Parallel()

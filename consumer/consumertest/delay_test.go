@@ -11,8 +11,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
-// A user's test runs in real time, so a crashed worker must not sit out its retries. The lost response adds the
-// points around the lookup.
+// Users' tests run in real time, so a crashed worker must not sleep through its retry delays. The handler simulates a
+// lost response so that the crash points around the lookup are covered too.
 func TestNoCrashMakesATestWait(t *testing.T) {
 	t.Parallel()
 	cfg := consumer.Config{

@@ -2,5 +2,5 @@ package consumertest
 
 import "testing"
 
-// ReportTo lets a test see the failures that the worker reports.
+// ReportTo redirects the worker's test failures to t so that a test can inspect them.
 func (w *Worker) ReportTo(t testing.TB) { w.t = t }

@@ -11,7 +11,8 @@ import (
 	"github.com/claimonce/claimonce/consumer/consumertest"
 )
 
-// EveryCrash must never pass without its crashes. Each case runs in a child process, because it fails its test.
+// EveryCrash must never pass without having injected its crashes. The cases run in child processes because most of them
+// are expected to fail.
 func TestEveryCrashCannotPassInVain(t *testing.T) {
 	t.Parallel()
 	shared := 0
@@ -34,7 +35,7 @@ func TestEveryCrashCannotPassInVain(t *testing.T) {
 	for want := range tests {
 		run, passes := t.Name(), strings.HasPrefix(want, "--- PASS")
 		if passes {
-			run += "/after_the_claim" // This leaves out the run that finds the points.
+			run += "/after_the_claim" // This filters out the subtest that discovers the crash points.
 		}
 		child := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run", run)
 		child.Env = append(os.Environ(), "CONSUMERTEST_CASE="+want)

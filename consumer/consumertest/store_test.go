@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A described store has the capabilities that the test gives it.
+// described wraps a store and overrides the capabilities that it reports.
 type described struct {
 	store.Store
 
@@ -45,7 +45,7 @@ func TestKeptStoreLeavesOtherRecordsAlone(t *testing.T) {
 		runs++
 		bank := &fakeBank{}
 		cfg := config(bank)
-		cfg.Store = described{Store: records} // It cannot be listed.
+		cfg.Store = described{Store: records} // The wrapper does not support listing.
 		w.UseConfiguredStore = true
 		for range 2 {
 			end := w.Run(cfg, consumertest.Message(key.ID, Payout{ID: key.ID}))
@@ -100,7 +100,7 @@ func TestTransactionWithoutAUsableStoreFailsTheTest(t *testing.T) {
 		cfg.Store = c.records
 		w := consumertest.New(f)
 		w.UseConfiguredStore = c.keep
-		var run sync.WaitGroup // The failure ends the goroutine.
+		var run sync.WaitGroup // Use a separate goroutine because Fatal calls runtime.Goexit.
 		run.Go(func() { w.Run(cfg, consumertest.Message("k", 1)) })
 		run.Wait()
 		if !strings.Contains(f.why, want) {
@@ -120,7 +120,7 @@ func TestReconcilersObserverIsKept(t *testing.T) {
 	}
 }
 
-// A remote store reports each write as an HTTP request, as DynamoDB's client does.
+// remote wraps a store and reports each write to httptrace as an HTTP request, as the DynamoDB client does.
 type remote struct{ store.Store }
 
 func (r remote) CompareAndSwap(

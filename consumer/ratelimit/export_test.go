@@ -2,7 +2,7 @@ package ratelimit
 
 import "github.com/claimonce/claimonce/consumer"
 
-// Tenants is how many are remembered.
+// Tenants returns the number of tenants that l is tracking.
 func Tenants(l consumer.TenantLimiter) int {
 	k, _ := l.(*tenantLimiter)
 	k.mu.Lock()

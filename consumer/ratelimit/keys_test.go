@@ -22,7 +22,7 @@ func newKeys(t *testing.T, cfg ratelimit.Config) consumer.TenantLimiter {
 	return k
 }
 
-// made is how many keys a tenant can make in a time, asking every millisecond.
+// made returns the number of keys that tenant can create in d if it checks the limiter every millisecond.
 func made(k consumer.TenantLimiter, tenant string, d time.Duration) (n int) {
 	for end := time.Now().Add(d); time.Now().Before(end); <-time.After(time.Millisecond) {
 		for k.Available(tenant) {
@@ -47,7 +47,8 @@ func TestEachTenantHasItsRate(t *testing.T) {
 	})
 }
 
-// What was made beyond the limit, since several asked at the same moment, counts against what comes.
+// Concurrent callers can create more keys than the limit allows. The excess is deducted from the tenant's future
+// allowance.
 func TestMadeIsPaidBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -61,7 +62,7 @@ func TestMadeIsPaidBack(t *testing.T) {
 	})
 }
 
-// Those that are rejected take nothing, also if many ask at a time.
+// Rejected reservations consume no tokens, even when many are made concurrently.
 func TestRejectedReservationsTakeNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -86,8 +87,7 @@ func TestRejectedReservationsTakeNothing(t *testing.T) {
 	})
 }
 
-// A hundred thousand tenants take the memory of ten thousand, and one that is at its limit stays there while others
-// rest.
+// The limiter tracks at most 10,000 of the 100,000 tenants, and evicts idle tenants before one that is at its limit.
 func TestTenantsAreForgotten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -121,7 +121,8 @@ func TestNewNamesWhatIsWrong(t *testing.T) {
 	}
 }
 
-// What is rejected comes again as fast as the tenant may make keys, not all at once.
+// The retry delays of rejected reservations are staggered at the tenant's rate, so that the messages are not all
+// redelivered at once.
 func TestRejectedComeOneAfterTheOther(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

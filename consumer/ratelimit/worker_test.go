@@ -18,7 +18,7 @@ var elapse = workertest.AdvanceFakeTime
 
 type harness struct{ *workertest.Harness }
 
-// inBubble runs a test with a harness in a synctest bubble, which ends only when no goroutine is left.
+// inBubble runs f with a new harness in a synctest bubble, which waits for all its goroutines to exit.
 func inBubble(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { f(t, &harness{workertest.NewHarness(t)}) })
@@ -33,8 +33,8 @@ func limited(t *testing.T, h *harness, perSecond float64) {
 	h.Config.TenantLimiter, h.Config.Tenant = keys, consumer.TenantAttribute("Tenant")
 }
 
-// One tenant floods the queue with new keys. It is slowed down, others go on, and nothing is dead-lettered or
-// counted as an attempt.
+// A tenant that floods the queue with new keys is throttled while other tenants continue. Throttling neither
+// dead-letters messages nor counts as an attempt.
 func TestFloodingTenantIsSlowedDown(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		limited(t, h, 10)
@@ -78,7 +78,7 @@ func TestFloodingTenantIsSlowedDown(t *testing.T) {
 	})
 }
 
-// Duplicates, and attempts after the first, make no key: they pass a tenant's limit.
+// Duplicates and retries do not create a new key, so they are exempt from the tenant's limit.
 func TestKnownKeysAreNotLimited(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		limited(t, h, 0.001)
@@ -107,7 +107,8 @@ func TestKnownKeysAreNotLimited(t *testing.T) {
 	})
 }
 
-// A few messages over the limit wait in the worker, without a redelivery. They do not delay a stop.
+// If only a few messages exceed the limit, they wait in the worker instead of being redelivered. They do not delay
+// shutdown.
 func TestLimitedMessagesWaitHere(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		limited(t, h, 1)
@@ -135,7 +136,8 @@ func TestLimitedMessagesWaitHere(t *testing.T) {
 	})
 }
 
-// rashLimit is an application's own limit that does not keep to what it was asked, and panics at first.
+// rashLimit is a faulty custom limiter. Reserve panics for the configured number of calls, and after that grants every
+// reservation regardless of the maximum wait.
 type rashLimit struct {
 	calls atomic.Int32
 	fails int32
@@ -152,7 +154,8 @@ func (l *rashLimit) Reserve(string, time.Duration) (time.Duration, bool) {
 	return time.Second, true
 }
 
-// A limit that lets all wait, or panics, holds up nothing: each message that waits has a place, and gives it back.
+// A limiter that panics or makes every message wait must not block the worker: each waiting message must release the
+// capacity that it took.
 func TestRashLimit(t *testing.T) {
 	for _, fails := range []int32{0, 6} {
 		t.Run(fmt.Sprint("fails ", fails), func(t *testing.T) {

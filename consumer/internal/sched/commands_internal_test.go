@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// play runs the commands of one block, and returns what they print.
+// play runs the commands in one block of a script and returns their output.
 func (h *harness) play(commands string) []string {
 	h.printed = nil
 	for line := range strings.Lines(commands) {
@@ -21,25 +21,25 @@ func (h *harness) play(commands string) []string {
 	return h.printed
 }
 
-// do runs one command. An entry's name is its tenant and a number, and a1-5 stands for a1 to a5.
+// do runs one command. An entry is named by its tenant followed by a number, and a1-5 is short for a1 through a5.
 //
 //	config [slots=2] [tenants] [operations] [shared] [limit=5] [max-parked=3] [parked-bytes=100] [max-partial=2]
 //	       [pdf-slots=1]
-//	                     makes a new scheduler
+//	                     creates a new scheduler
 //	add NAMES [receives=2] [size=10] [lane=g] [operation=pay]
-//	start                starts what can start
+//	start                starts every entry that is allowed to start
 //	finish NAMES OUTCOME [delay=1s] [retry-after=1m] [partial] [unsettled]
-//	                     A delay keeps the entry. Otherwise it is removed, unless it stays unsettled.
+//	                     finishes entries, and removes them unless delay or unsettled is given
 //	hang NAMES
-//	drop NAMES           settles and removes entries, as after a lost message
+//	drop NAMES           settles and removes entries, as if their messages were lost
 //	wait TIME [store-is-slow] [unsettled]
-//	                     lets time pass, and starts nothing
-//	suspend, resume      begin and end an outage of the store
-//	advance              calls Advance although NextWakeTime has not asked for it
+//	                     advances the clock without starting any entries
+//	suspend, resume      begin and end a store outage
+//	advance              calls ProcessDueTimers even if no wake-up is due
 //	run TIME TENANT=OUTCOME... [takes=10ms] [order]
-//	                     starts what can start, ends each run as its tenant does, and counts the starts
+//	                     runs entries for TIME, finishing each with its tenant's OUTCOME, and prints the start counts
 //	spare NAMES          prints whether their lanes can spare a receive
-//	slowed               prints whether the operation without a name is slowed down
+//	slowed               prints whether the unnamed operation is throttled
 //	queues, pools        print the ready queues, and the entries by pool
 //	capacity             prints the free capacity
 func (h *harness) do(verb string, a arguments) {
@@ -105,7 +105,7 @@ func (h *harness) print(format string, args ...any) {
 	h.printed = append(h.printed, fmt.Sprintf(format, args...))
 }
 
-// runFor keeps an unavailable entry for a second, and lets a failed one go.
+// runFor implements the run command. An unavailable entry is retried locally after a second; any other is removed.
 func (h *harness) runFor(a arguments) {
 	var order []string
 	starts := map[string]int{}
@@ -167,7 +167,7 @@ var outcomes = map[string]RunOutcome{
 	"neutral": Neutral, "succeeded": Succeeded, "failed": Failed, "unavailable": Unavailable, "unknown": Unknown,
 }
 
-// arguments are the words after a command. A time without a name has the name "".
+// arguments holds the parsed arguments of a command. A positional duration is stored under the key "".
 type arguments struct {
 	w     *harness
 	names []string
@@ -249,7 +249,7 @@ func numberOf(name string) int {
 	return n
 }
 
-// ranges writes a1 a2 a3 as a1-3.
+// ranges joins names and collapses consecutive ones, so that "a1 a2 a3" becomes "a1-3".
 func ranges(names []string) string {
 	var words []string
 	for len(names) > 0 {

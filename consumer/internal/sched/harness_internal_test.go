@@ -6,21 +6,21 @@ import (
 	"time"
 )
 
-// A harness plays the worker and the clock.
-// It calls Advance only when NextWakeTime asks for it, so a missing wake-up shows.
+// A harness simulates the worker and the clock. It calls ProcessDueTimers only at the time that NextWakeTime returns,
+// so tests notice if the scheduler fails to schedule a wake-up.
 type harness struct {
 	t          *testing.T
 	s          *Scheduler
 	began, now time.Time
 	lanes      map[string]*Lane
-	runs       []run // in the order of their starts
+	runs       []run // tasks in progress
 
-	unsettled   bool // The broker does not respond, so entries stay Settling.
-	storeIsSlow bool // No running task is in its handler.
+	unsettled   bool // simulates an unresponsive broker, so entries stay Settling
+	storeIsSlow bool // simulates running tasks that are all waiting for the store
 	printed     []string
 }
 
-// A run is a task whose end is known.
+// A run is a running task with a predetermined end time and result.
 type run struct {
 	entry  *Entry
 	endsAt time.Time
@@ -33,7 +33,8 @@ func (h *harness) configure(cfg Config) {
 	h.now = h.began
 }
 
-// act follows every event, as the worker's applyScheduleLocked does.
+// act checks the invariants and carries out evictions. Like the worker's applyScheduleLocked, it is called after every
+// event.
 func (h *harness) act() {
 	h.t.Helper()
 	h.s.CanStart(h.now)
@@ -42,13 +43,13 @@ func (h *harness) act() {
 	}
 	for _, r := range h.s.TakeEvictions() {
 		h.print("%s goes back after %v: %v", nameOf(r.Entry), h.now.Sub(h.began), r.Reason)
-		for _, e := range slices.Backward(slices.Clone(r.Entry.lane.entries)) { // The lane follows its head.
+		for _, e := range slices.Backward(slices.Clone(r.Entry.lane.entries)) { // Evict the whole lane with its head.
 			h.drop(e)
 		}
 	}
 }
 
-// add gives an entry a lane of its own if the name is empty.
+// add adds e to the named lane, or to a new lane if laneName is empty.
 func (h *harness) add(e *Entry, laneName string) {
 	lane := h.lanes[laneName]
 	if lane == nil || laneName == "" {
@@ -103,7 +104,7 @@ func (h *harness) drop(e *Entry) {
 	h.act()
 }
 
-// wakesBy reports whether the scheduler wants an Advance no later than end.
+// wakesBy reports whether a wake-up is scheduled at or before end.
 func (h *harness) wakesBy(end time.Time) bool {
 	return !h.s.NextWakeTime().IsZero() && !h.s.NextWakeTime().After(end)
 }
@@ -125,7 +126,8 @@ func (h *harness) waitUntil(end time.Time) {
 	h.now = end
 }
 
-// run starts whatever may start for a time. task says how long each run takes, and how it ends.
+// run simulates the worker for the given duration, starting entries whenever the scheduler allows. The task function
+// returns the duration and result of each run.
 func (h *harness) run(lasts time.Duration, task func(*Entry) (time.Duration, RunResult)) {
 	for end := h.now.Add(lasts); ; {
 		for e := h.start(); e != nil; e = h.start() {

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// A scheduler that compared only some scopes would share starts and not slots, and the slow tenants would take all.
+// If the scheduler compared only a subset of the scopes, it would balance the number of starts rather than the number
+// of occupied slots, and the slow tenants would end up with all the slots.
 func TestQuickTenantKeepsItsSlotAmongManySlowOnes(t *testing.T) {
 	t.Parallel()
 	const slow, quickTasks = 40, 50
@@ -57,7 +58,8 @@ func TestStartPicksTheBestOfAllLines(t *testing.T) {
 	}
 }
 
-// The finished entry is on its last receive. Within the lane, it would keep the others from going back.
+// The finished entry is on its last allowed receive, so if it stayed in the lane, it would prevent the other entries
+// from being evicted.
 func TestEntryThatLeftItsLaneIsNotParkedAndHoldsNobody(t *testing.T) {
 	t.Parallel()
 	s, now := New(Config{Slots: 1, SharedQueue: true, MaxReceives: 100}), time.Unix(0, 0)
@@ -83,7 +85,7 @@ func addReady(s *Scheduler, e *Entry, now time.Time) {
 	s.MakeLaneHead(e, now)
 }
 
-// bestQueue compares all ready queues, without the heaps.
+// bestQueue finds the highest-priority ready queue with a linear scan, as a reference for the scheduler's heaps.
 func bestQueue(s *Scheduler, now time.Time) (best *readyQueue) {
 	for _, c := range s.scopes {
 		for _, l := range []*readyQueue{&c.firstTries, &c.retries} {

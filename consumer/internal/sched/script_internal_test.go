@@ -10,9 +10,9 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write what the scripts print into their files")
 
-// Each file in testdata plays the rules of one subject. It has blocks that end with an empty line. A block that has a
-// line of dashes holds commands above it, and below it what they must print. Lines that begin with # are comments.
-// The commands are those of [harness.do]. The invariants are checked after every event.
+// Each file in testdata is a script that tests one aspect of the scheduler. A script consists of blocks separated by
+// blank lines. Within a block, a line of dashes separates the commands from their expected output, and lines that begin
+// with # are comments. See [harness.do] for the commands. The invariants are checked after every event.
 func TestScripts(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/*.txt")

@@ -51,10 +51,10 @@ func TestDrainLetsHandlersFinish(t *testing.T) {
 	})
 }
 
-// longestStop is what Consumer.Run promises with the default DrainTimeout.
+// longestStop is the maximum shutdown time that Consumer.Run guarantees with the default DrainTimeout.
 const longestStop = 28 * time.Second
 
-// A store that hangs through the whole shutdown does not hold it up.
+// Shutdown finishes on time even if the store hangs throughout.
 func TestDrainIsBoundedWhileTheStoreHangs(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.Send(message("a", `{"amount":1}`), message("b", `{"amount":1}`))
@@ -78,7 +78,7 @@ func TestDrainIsBoundedWhileTheProbeHangs(t *testing.T) {
 		woken := make(chan struct{})
 		h.Store.SetHooks(func(call, _ string, _ store.Record) error {
 			if call == "load" {
-				h.Store.HookMu.Unlock() // Claims go on meanwhile.
+				h.Store.HookMu.Unlock() // Let claims proceed while the ping is blocked.
 				defer h.Store.HookMu.Lock()
 				<-woken
 			}
@@ -95,7 +95,7 @@ func TestDrainIsBoundedWhileTheProbeHangs(t *testing.T) {
 	})
 }
 
-// A poll that returns after the stop: its messages go back at once.
+// If a poll returns after shutdown has begun, its messages are requeued immediately.
 func TestLateResponseIsRequeued(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.Visibility = 10 * time.Minute
@@ -122,7 +122,7 @@ func TestLateResponseIsRequeued(t *testing.T) {
 	})
 }
 
-// Nothing starts after the stop, not even what waits for a slot that becomes free at the same moment.
+// No handler starts once shutdown has begun, even if a slot frees up for a waiting message at that very moment.
 func TestNothingStartsAfterTheStop(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 20
@@ -144,7 +144,7 @@ func TestNothingStartsAfterTheStop(t *testing.T) {
 	})
 }
 
-// A claim that is on its way at the stop is given back when it returns.
+// A claim that is in flight when shutdown begins is released as soon as it returns.
 func TestClaimUnderWayAtTheStopIsGivenBack(t *testing.T) {
 	for mode, recovery := range dedupetest.RecoveryByMode {
 		t.Run(mode, func(t *testing.T) {
@@ -204,12 +204,12 @@ func TestRunReportsThatClosingFailedAndRunsOnce(t *testing.T) {
 	})
 }
 
-// A handler that returns while a stop still waits for it has its outcome written.
+// If a canceled handler returns before shutdown abandons it, its outcome is still written.
 func TestOutcomeOfAHandlerThatReturnsLateInAStop(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			<-ctx.Done()
-			elapse(6 * time.Second) // it is left behind after 7 s
+			elapse(6 * time.Second) // The worker would abandon the handler after 7 seconds.
 			return "done", nil
 		}
 		h.Queue.Send(message("k", `{"amount":1}`))
@@ -222,7 +222,7 @@ func TestOutcomeOfAHandlerThatReturnsLateInAStop(t *testing.T) {
 	})
 }
 
-// Otherwise Run would return while the reconciler still waits for a response.
+// The reconciler must finish draining when its worker does, or Run would return with a lookup still in flight.
 func TestReconcilerDrainsNoLongerThanItsWorker(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
@@ -243,7 +243,7 @@ func TestReconcilerDrainsNoLongerThanItsWorker(t *testing.T) {
 	})
 }
 
-// stuck is a source whose calls never get a response after the first receive.
+// stuck is a source whose Settle and Close methods hang.
 type stuck struct{ *fakeQueue }
 
 func (stuck) Settle(ctx context.Context, _ *queue.Message, _ queue.Settlement) (bool, error) {
@@ -272,7 +272,8 @@ func TestStopEndsInTimeAlthoughTheHandlerAndTheSourceHang(t *testing.T) {
 	}
 }
 
-// The process may live on after Run has returned, for example because it has other work.
+// The process may keep running after Run returns, for example to do other work, so an abandoned handler must keep its
+// claim.
 func TestStopNeverFreesTheRecordOfAHandlerThatStillRuns(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(_ *testing.T, h *harness) {
@@ -290,14 +291,15 @@ func TestStopNeverFreesTheRecordOfAHandlerThatStillRuns(t *testing.T) {
 	})
 }
 
-// In each mode, a stop interrupts the handler, and the next worker finishes the operation.
+// Shutdown interrupts the handler under each recovery mode. The next worker completes the operation, except under
+// AtMostOnce.
 func TestStopInEachMode(t *testing.T) {
 	lookup := reconcile.Lookup(10*time.Second, reconcile.Step("pay", workertest.FixedLookup(true, nil)))
 	for name, c := range map[string]struct {
 		recovery dedupe.Recovery
 		begins   bool
 		state    store.State
-		runs     int // of the effect, in all
+		runs     int // total number of times the side effect runs
 	}{
 		"rerun":                  {dedupe.AtLeastOnce(), false, store.StateRetryable, 2},
 		"same key":               {dedupe.SameKey(24 * time.Hour), true, store.StateRetryable, 2},
@@ -310,7 +312,7 @@ func TestStopInEachMode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
 				h.Config.Recovery, h.Config.Dedupe.MaxAttempts = c.recovery, 1
-				var runs atomic.Int32 // After a found step, the handler runs again, but the step does not.
+				var runs atomic.Int32 // If the lookup finds the step, the handler is rerun but the step is not.
 				h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 					if runs.Add(1) > 1 {
 						return "done", nil
@@ -343,7 +345,7 @@ func TestStopInEachMode(t *testing.T) {
 				if got := int(runs.Load()); got != c.runs {
 					t.Errorf("got %d runs of the effect, want %d", got, c.runs)
 				}
-				if name == "no_rerun" { // It asks nobody, so it needs attention.
+				if name == "no_rerun" { // AtMostOnce has no lookup, so the operation needs attention.
 					h.WantState("k", store.StateUnknown)
 					return
 				}
@@ -368,7 +370,7 @@ func TestDrainTellsItsProgress(t *testing.T) {
 		}
 		w := h.StartWorker()
 		elapse(time.Second)
-		h.Queue.Send(message("a", `{"amount":1}`), message("b", `{"amount":1}`)) // which wait
+		h.Queue.Send(message("a", `{"amount":1}`), message("b", `{"amount":1}`)) // These wait for a slot.
 		elapse(time.Microsecond)
 		w.Stop()
 		text := log.String()
@@ -422,12 +424,12 @@ func TestDrainTellsWhatIsLeftBehind(t *testing.T) {
 	})
 }
 
-// named is a source that can say what it is.
+// named is a source that reports a name in its capabilities.
 type named struct{ queue.Source }
 
 func (named) Describe() queue.Capabilities { return queue.Capabilities{Name: "the queue refunds"} }
 
-// Even on an empty queue, a worker logs that it has started and who resolves unknown outcomes.
+// Even on an empty queue, a worker logs that it has started and whether it uses lookups to resolve unknown outcomes.
 func TestAWorkerSaysThatItReceives(t *testing.T) {
 	t.Parallel()
 	for _, by := range []string{"lookups=false", "lookups=true"} {

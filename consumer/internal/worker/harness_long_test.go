@@ -2,4 +2,4 @@
 
 package worker_test
 
-func init() { inCostlyBubble = inBubble } //nolint:gochecknoinits // Only the build tag can switch this.
+func init() { inCostlyBubble = inBubble } //nolint:gochecknoinits // The override depends on the build tag.

@@ -28,18 +28,19 @@ var (
 
 type harness struct{ *workertest.Harness }
 
-// inBubble runs a test with a harness in a synctest bubble, which ends only when no goroutine is left.
-// The test runs twice, because a worker prefetches and requeues by other rules if its queue is shared.
+// inBubble runs f with a new harness in a synctest bubble, which waits for all its goroutines to exit. It does so
+// twice, on an exclusive and on a shared queue, because the rules for prefetching and requeuing differ between them.
 func inBubble(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Helper()
 	t.Run("exclusive", func(t *testing.T) { onExclusiveQueue(t, f) })
 	t.Run("shared", func(t *testing.T) { onSharedQueue(t, f) })
 }
 
-// inCostlyBubble is for tests that take much CPU. They run on a shared queue only with the build tag "long".
+// inCostlyBubble replaces inBubble in CPU-intensive tests. It skips the run on a shared queue unless the "long" build
+// tag is set.
 var inCostlyBubble = onExclusiveQueue
 
-// onExclusiveQueue gives the worker a source like Kafka's, whose messages no other worker can take.
+// onExclusiveQueue runs f with a Kafka-like source, whose messages no other worker can receive.
 func onExclusiveQueue(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { f(t, &harness{workertest.NewHarness(t)}) })
@@ -51,11 +52,11 @@ func onSharedQueue(t *testing.T, f func(t *testing.T, h *harness)) {
 		h := &harness{workertest.NewHarness(t)}
 		h.Queue.Shared = true
 		f(t, h)
-		h.wantDeliveries(h.Queue.Describe().MaxReceives) // SQS would have dead-lettered the message.
+		h.wantDeliveries(h.Queue.Describe().MaxReceives) // SQS would dead-letter a message beyond this limit.
 	})
 }
 
-// ifShared chooses an expected number by the kind of queue.
+// ifShared returns shared if the test is running on a shared queue, and exclusive otherwise.
 func (h *harness) ifShared(shared, exclusive int) int {
 	if h.Queue.Shared {
 		return shared
@@ -63,8 +64,8 @@ func (h *harness) ifShared(shared, exclusive int) int {
 	return exclusive
 }
 
-// wantNacksOnlyAfterHoldTimes wants no nack on an exclusive queue. On a shared one, each message must have stayed for
-// its shortest hold time, and gone back without a delay.
+// wantNacksOnlyAfterHoldTimes checks that nothing was nacked on an exclusive queue. On a shared queue, it checks that
+// each nack had no delay and came only after the message was held for at least its minimum hold time.
 func (h *harness) wantNacksOnlyAfterHoldTimes() {
 	h.T.Helper()
 	h.Queue.Mu.Lock()

@@ -19,7 +19,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Hours of idleness, long handlers and messages that wait for them do not count as a stall.
+// Long idle periods, long-running handlers and messages waiting for those handlers do not count as a stall.
 func TestNoStall(t *testing.T) {
 	long := func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 		return "done", wait(ctx, 3*time.Hour)
@@ -67,7 +67,8 @@ func TestNoStall(t *testing.T) {
 	}
 }
 
-// The hour for which a handler was healthy is no part of a stall, whatever takes a moment after it.
+// A brief delay after an hour-long handler is not a stall, because the time that the handler spent running normally
+// does not count toward the stall threshold.
 func TestTheEndOfALongHandlerIsNoStall(t *testing.T) {
 	const aMoment = 4 * time.Second
 	for name, set := range map[string]func(r *harness){
@@ -107,8 +108,8 @@ func TestTheEndOfALongHandlerIsNoStall(t *testing.T) {
 	}
 }
 
-// Handlers that go on although their messages are lost hold all places: nothing moves until the process is started
-// again.
+// If every slot's handler ignores cancellation after its message is lost, the worker cannot make progress. It must
+// report a stall so that the process is restarted.
 func TestHungHandlersAreAStall(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Config.Workers = 3
@@ -130,7 +131,7 @@ func TestHungHandlersAreAStall(t *testing.T) {
 		if h := w.Health(); !h.Live() || h.HungHandlers != 0 || !h.RunningSince.Equal(time.Now().Add(-10*time.Minute)) {
 			t.Errorf("health %+v, want three that run for ten minutes", h)
 		}
-		synctest.Wait() // Extensions are due at this instant. All of them must succeed, and all later ones fail.
+		synctest.Wait() // Let the extensions that are due at this instant succeed before making later ones fail.
 		lost.Store(true)
 		elapse(11 * time.Second)
 		lost.Store(false)
@@ -153,7 +154,7 @@ func TestHungHandlersAreAStall(t *testing.T) {
 	})
 }
 
-// A call of the source that ignores its context is seen beside handlers that run.
+// A call to the source that ignores its context and hangs is reported as a stall.
 func TestHangingAckIsAStall(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		release := make(chan struct{})
@@ -178,7 +179,8 @@ func TestHangingAckIsAStall(t *testing.T) {
 	})
 }
 
-// A client that neither hears of the broker nor fails: messages wait, and nobody says so.
+// A source that gets no response from the broker but returns no error is reported as a stall. Otherwise messages would
+// pile up unnoticed.
 func TestSilentSourceIsAStall(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		src := &polled{fakeQueue: r.Queue, responses: 20 * time.Second, silent: time.Now().Add(time.Hour)}
@@ -210,9 +212,9 @@ func TestSilentSourceIsAStall(t *testing.T) {
 	})
 }
 
-// curious looks whenever it is asked whether it has ended.
+// curious is a context that invokes a callback on every call to Err.
 type curious struct {
-	context.Context //nolint:containedctx // it is one
+	context.Context //nolint:containedctx // This type is itself a context.
 
 	look func()
 }
@@ -222,21 +224,22 @@ func (c curious) Err() error {
 	return c.Context.Err()
 }
 
-// idle is a processor that gets no message. A consumer would hide the curious context behind one of its own.
+// idle is a processor for a worker that receives no messages. It lets a test run a worker without a Consumer, which
+// would wrap the test's context in its own.
 type idle struct{ worker.Processor }
 
 func (idle) Check(context.Context) error { return nil }
 
 func (idle) OnWorkerStart(context.Context) {}
 
-// A worker is live from its first moment: before its first call it has not stood still for five minutes.
+// A worker is live as soon as it starts. Not having called the source yet must not be mistaken for a five-minute stall.
 func TestLiveFromTheStart(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		c, err := worker.New(&polled{fakeQueue: r.Queue}, idle{}, worker.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		var looks atomic.Int32 // by several of its goroutines
+		var looks atomic.Int32 // incremented by several of the worker's goroutines
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() {
@@ -255,7 +258,7 @@ func TestLiveFromTheStart(t *testing.T) {
 	})
 }
 
-// fussy is a logger's handler that panics with the first warning.
+// fussy is a slog.Handler that panics when a warning is logged.
 type fussy struct{ slog.Handler }
 
 func (fussy) Enabled(_ context.Context, l slog.Level) bool { return l == slog.LevelWarn }
@@ -264,10 +267,10 @@ func (fussy) Handle(context.Context, slog.Record) error { panic("no disk") }
 
 func (f fussy) WithAttrs([]slog.Attr) slog.Handler { return f }
 
-// A logger that panics after a handler has returned leaves none that seems to run forever.
+// If the logger panics after a handler returns, the handler must not be counted as running forever.
 func TestPanickingLoggerLeavesNoHandler(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
-		r.Config.Recovery = dedupetest.RecoveryWithoutLookups() // which warns of a handler that begins nothing
+		r.Config.Recovery = dedupetest.RecoveryWithoutLookups() // This logs a warning if a handler runs no step.
 		r.Config.Logger = slog.New(fussy{slog.DiscardHandler})
 		r.Queue.Send(message("k", `{"amount":1}`))
 		w := r.StartWorker()

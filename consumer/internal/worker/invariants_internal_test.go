@@ -5,10 +5,11 @@ import (
 	"time"
 )
 
-// Events counts the events of all workers. A test that reads it must not be parallel.
+// Events counts scheduler events across all workers. A test that reads it must not run in parallel.
 var Events atomic.Int64
 
-// Every test of this package checks the scheduler's invariants after each event, while that is cheap.
+// All tests in this package check the scheduler's invariants after each event, unless the worker holds so many messages
+// that the check would be slow.
 func init() { //nolint:gochecknoinits // The external tests have their own TestMain.
 	const maxChecked = 64
 	testHookAfterEvent = func(w *Worker) {
@@ -17,7 +18,7 @@ func init() { //nolint:gochecknoinits // The external tests have their own TestM
 			return
 		}
 		if err := w.scheduler.CheckInvariants(time.Now()); err != nil {
-			go panic(err) // The worker recovers from a panic in its own goroutines.
+			go panic(err) // Panic in a new goroutine, because the worker recovers from panics in its own.
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// lingeringQueue is a shared queue whose acks linger as long as they may.
+// lingeringQueue is a shared queue that delays each ack for as long as LingerUntil allows, up to one second.
 type lingeringQueue struct{ *fakeQueue }
 
 func (q lingeringQueue) Describe() queue.Capabilities {
@@ -28,7 +28,7 @@ func (q lingeringQueue) Settle(ctx context.Context, m *queue.Message, d queue.Se
 	return q.fakeQueue.Settle(ctx, m, d)
 }
 
-// withLingeringGroup runs f with the messages a, b and c of one group on a lingeringQueue.
+// withLingeringGroup runs f on a lingeringQueue that contains messages a, b and c, all in the same group.
 func withLingeringGroup(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Helper()
 	inBubble(t, func(t *testing.T, h *harness) {

@@ -18,7 +18,8 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// What is behind a failed message of its group goes back and runs after it; other groups go on.
+// When a message fails, the later messages in its group are requeued and run after its retry. Other groups are not
+// affected.
 func TestGroupKeepsItsOrderOverAFailure(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 4
@@ -51,8 +52,8 @@ func TestGroupKeepsItsOrderOverAFailure(t *testing.T) {
 	})
 }
 
-// A head that fails before the next of its batch was looked at must not be overtaken. In a batch of thousands it surely
-// does.
+// The head of a group must not be overtaken if it fails before the worker has reached its successor in the same batch.
+// The test forces this timing with a batch of thousands of messages.
 func TestNothingOvertakesAHeadThatFailsAtOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Source = &careless{fakeQueue: h.Queue, more: 10_000}
@@ -74,7 +75,7 @@ func TestNothingOvertakesAHeadThatFailsAtOnce(t *testing.T) {
 	})
 }
 
-// The time behind a head counts from when that head started, not from when its lane did.
+// A message's wait is measured from when the current head of its lane started, not from when the lane was created.
 func TestWaitingBehindANewHeadStartsAnew(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Handle = workertest.HandlerHangingFor(4 * time.Second)
@@ -92,7 +93,7 @@ func TestWaitingBehindANewHeadStartsAnew(t *testing.T) {
 	})
 }
 
-// A head that fails permanently stops its own group only, and only until its attempts are used up.
+// A message that keeps failing blocks only its own group, and only until its attempts are exhausted.
 func TestPoisonStopsItsGroupForABoundedTime(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Dedupe.MaxAttempts = 3
@@ -201,7 +202,8 @@ func TestGroupBehindALongHeadGoesBackInOrderAndRunsInOrder(t *testing.T) {
 	})
 }
 
-// Messages behind a later slow head are nacked in time, even if no new message joins the lane.
+// If the second message in a lane is the slow one, the messages behind it are still nacked on time, even if no new
+// message joins the lane.
 func TestWhatIsLeftBehindALongSecondHeadIsRequeued(t *testing.T) {
 	onExclusiveQueue(t, func(t *testing.T, h *harness) {
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -252,7 +254,8 @@ func TestLeftHeadSendsBackWhatIsBehind(t *testing.T) {
 	})
 }
 
-// Copies of one key wait for each other in memory: one claim, and one claim more for each replay, none of them busy.
+// Duplicates wait in memory for the first message with their key, so each needs only one store call, which replays the
+// result instead of finding the operation in progress.
 func TestCopiesOfAKeyMeetInMemory(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Handle = workertest.HandlerHangingFor(time.Second)
@@ -342,7 +345,7 @@ func TestCopyBehindALongHeadIsRequeued(t *testing.T) {
 	})
 }
 
-// Copies of a key in different groups cannot wait for each other without stopping a group: the later one goes back.
+// A duplicate in a different group cannot wait for the original without blocking its own group, so it is nacked.
 func TestCopiesInDifferentGroups(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Handle = workertest.HandlerHangingFor(5 * time.Second)
@@ -368,11 +371,11 @@ func TestCopiesInDifferentGroups(t *testing.T) {
 	})
 }
 
-// A dead letter that fails keeps its group away only as long as that failure is worth: others of the group are healthy.
+// If dead-lettering fails, the healthy messages in the same group are delayed only as long as the error warrants.
 func TestFailedDeadLetterAndItsGroup(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		err   error // of the first try
+		err   error // returned by the first attempt to dead-letter
 		after time.Duration
 	}{
 		{"another worker has the message", queue.ErrNotHeld, time.Minute},
@@ -390,13 +393,14 @@ func TestFailedDeadLetterAndItsGroup(t *testing.T) {
 				}
 				h.Queue.Visibility = 9 * time.Second
 				h.Queue.Faults.DeadLetter = first
-				if c.err == queue.ErrNotHeld { //nolint:errorlint // the case itself
+				if c.err == queue.ErrNotHeld { //nolint:errorlint // This identifies the test case.
 					h.Queue.Faults.Nack = first
 				}
 				h.Queue.Send(append([]queue.Message{inGroup("g", message("", `{}`))}, grouped("g", "b", "c")...)...)
 				w := h.StartWorker()
 				elapse(time.Minute)
-				// If the queue has a redrive policy, that moves a denied dead letter, and the group need not wait.
+				// If dead-lettering is denied but the queue has a redrive policy, the policy moves the message, so the
+				// group does not have to wait.
 				want := c.after == time.Minute || h.Queue.Shared && errors.Is(c.err, queue.ErrMisconfigured)
 				if got := h.RunCount("b") == 1 && h.RunCount("c") == 1; got != want {
 					t.Errorf("after a minute the rest of the group has run: %v, want %v", got, want)
@@ -411,7 +415,8 @@ func TestFailedDeadLetterAndItsGroup(t *testing.T) {
 	}
 }
 
-// If the group went back with its head each second, the queue would dead-letter all of it.
+// If the whole group were nacked along with its head every second, the redrive policy would dead-letter the healthy
+// messages too.
 func TestGroupGoesOnBehindADeniedDeadLetter(t *testing.T) {
 	onSharedQueue(t, func(_ *testing.T, h *harness) {
 		h.Queue.Faults.DeadLetter = func(*queue.Message) error { return queue.ErrMisconfigured }

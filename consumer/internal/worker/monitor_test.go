@@ -16,7 +16,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Visibility 30 s, handlers of ten minutes: nothing is delivered twice, neither what runs nor what waits.
+// With a 30-second visibility timeout and handlers that take ten minutes, neither running nor waiting messages are
+// redelivered.
 func TestVisibilityIsKeptWhileMessagesRunAndWait(t *testing.T) {
 	onExclusiveQueue(t, func(t *testing.T, r *harness) {
 		r.Config.Workers = 2
@@ -47,7 +48,7 @@ func TestVisibilityIsKeptWhileMessagesRunAndWait(t *testing.T) {
 	})
 }
 
-// Two calls in a row may fail, one may hang, and all may be slow, without a second delivery.
+// A message is not redelivered if two consecutive visibility extensions fail, if one hangs, or if all are slow.
 func TestVisibilitySurvivesFailedExtensions(t *testing.T) {
 	calls := 0
 	for name, faults := range map[string]workertest.QueueFaultHooks{
@@ -82,7 +83,7 @@ func TestVisibilitySurvivesFailedExtensions(t *testing.T) {
 	}
 }
 
-// reason is why a context ended, told from one goroutine to another.
+// reason holds a context's cancellation cause. It is safe for concurrent use.
 type reason struct {
 	mu  sync.Mutex
 	err error
@@ -100,7 +101,7 @@ func (r *reason) get() error {
 	return r.err
 }
 
-// losing is a handler that runs until its context ends, and then tells why.
+// losing returns a handler that blocks until its context is done and then records the cancellation cause.
 func losing(cause *reason) func(context.Context, *dedupe.Operation, order) (string, error) {
 	return func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 		<-ctx.Done()
@@ -184,7 +185,8 @@ func TestMessageThatWasRevokedBeforeItStartedIsNotStarted(t *testing.T) {
 	})
 }
 
-// What completed is acked even if the message was lost meanwhile: a late ack does no harm and saves a delivery.
+// A completed message is acked even if it was revoked in the meantime, because a late ack is harmless and can avoid a
+// redelivery.
 func TestCompletedIsAckedAlthoughTheMessageWasLost(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		revoked := make(chan struct{})
@@ -203,7 +205,8 @@ func TestCompletedIsAckedAlthoughTheMessageWasLost(t *testing.T) {
 	})
 }
 
-// The record was taken over: the handler ends with ErrLeaseLost, and the message is neither acked nor nacked.
+// If another worker takes over the record, the handler is canceled with ErrLeaseLost and the message is neither acked
+// nor nacked.
 func TestHandlerIsCanceledWhenItsLeaseIsLost(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var cause reason
@@ -235,7 +238,7 @@ func TestNackWaitsForAnExtensionUnderWay(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.Faults.ExtendLatency, h.Queue.Faults.NackLatency = 5*time.Second, 4*time.Second
 		h.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			elapse(12 * time.Second) // the extension of second 10 is under way
+			elapse(12 * time.Second) // The extension that started at 10s is still in flight.
 			if h.RunCount("k") == 1 {
 				return "", dedupe.RetryAfter(errPlain, 5*time.Second)
 			}
@@ -251,7 +254,8 @@ func TestNackWaitsForAnExtensionUnderWay(t *testing.T) {
 	})
 }
 
-// If the source can no longer hide a message, a running handler goes on. A waiting message is left to another worker.
+// If the source can no longer extend visibility, a running handler continues, but a waiting message is abandoned to
+// another worker.
 func TestHoldThatIsOver(t *testing.T) {
 	onExclusiveQueue(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 1
@@ -261,7 +265,7 @@ func TestHoldThatIsOver(t *testing.T) {
 		w := h.StartWorker()
 		elapse(time.Millisecond)
 		h.Queue.Send(message("waits", `{"amount":1}`))
-		elapse(20 * time.Second) // the extensions' first calls were after ten
+		elapse(20 * time.Second) // The first extensions are attempted after 10 seconds.
 		e := h.FirstEvent("m-waits")
 		if e.Disposition != queue.Abandoned || e.Ran ||
 			!errors.Is(e.Err, queue.ErrNotHeld) || !errors.Is(e.Err, queue.ErrCannotExtend) {
@@ -278,7 +282,8 @@ func TestHoldThatIsOver(t *testing.T) {
 	})
 }
 
-// The hold ends while the claim is on its way: the handler is not started on it, and nothing is unknown.
+// If the worker loses a message while its claim is in flight, the handler does not start, and the record becomes
+// retryable rather than unknown.
 func TestHoldThatEndsDuringTheClaim(t *testing.T) {
 	for _, e := range []error{queue.ErrCannotExtend, queue.ErrNotHeld} {
 		t.Run(e.Error(), func(t *testing.T) {
@@ -290,7 +295,7 @@ func TestHoldThatEndsDuringTheClaim(t *testing.T) {
 				w := h.StartWorker()
 				elapse(5 * time.Second)
 				h.Store.Mu.Lock()
-				h.Store.Latency = 0 // of the calls after the claim
+				h.Store.Latency = 0 // This affects only the calls after the claim.
 				h.Store.Mu.Unlock()
 				elapse(15 * time.Second)
 				h.WantRuns("k", 0)
@@ -334,7 +339,7 @@ func TestNothingStartsAfterItsVisibilityEnded(t *testing.T) {
 	}
 }
 
-// departing tells a second after each delivery that another worker will have it.
+// departing is a source that marks each message as reassigned one second after delivering it.
 type departing struct{ *fakeQueue }
 
 func (d departing) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
@@ -347,7 +352,8 @@ func (d departing) Receive(ctx context.Context, limit int) ([]*queue.Message, er
 	return ms, err
 }
 
-// A message that another worker will have: its handler goes on if it runs, and is not started if it waits.
+// When a message is reassigned to another worker, its handler continues if it is already running, but is not started
+// otherwise.
 func TestHoldOverEndsOnlyWhatWaits(t *testing.T) {
 	onExclusiveQueue(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 1
@@ -361,7 +367,7 @@ func TestHoldOverEndsOnlyWhatWaits(t *testing.T) {
 		w.Stop()
 		runs, waits := "runs", "waits"
 		if h.FirstEvent("m-runs").Disposition == queue.Abandoned {
-			runs, waits = waits, runs // which of them comes first is open
+			runs, waits = waits, runs // Either message may start first.
 		}
 		if e := h.FirstEvent("m-" + runs); e.Disposition != queue.Acked || !e.Ran {
 			t.Errorf("got %+v of the one that ran, want it acked", e)
@@ -372,7 +378,7 @@ func TestHoldOverEndsOnlyWhatWaits(t *testing.T) {
 	})
 }
 
-// rebalancing takes every delivery back a second after it was received, and counts what it is told to leave.
+// rebalancing is a source that revokes each message one second after delivering it, and counts abandoned messages.
 type rebalancing struct {
 	*fakeQueue
 
@@ -396,7 +402,7 @@ func (r *rebalancing) Settle(ctx context.Context, m *queue.Message, d queue.Sett
 	return r.fakeQueue.Settle(ctx, m, d)
 }
 
-// A handler interrupted by a rebalance has not failed, so its attempt does not count. The source is told of each
+// A handler interrupted by a rebalance has not failed, so its attempt does not count. The source is notified of each
 // abandoned message.
 func TestRevocationCostsNoAttempt(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {

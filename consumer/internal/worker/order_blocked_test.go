@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// failures are the keys that fail now, and how long a handler takes.
+// failures is a handler whose duration and set of failing keys can be changed while a test runs.
 type failures struct {
 	mu    sync.Mutex
 	ids   []string
@@ -63,7 +63,7 @@ func TestBlockedGroups(t *testing.T) {
 		h.Queue.Send(grouped("gb", "b", "b2")...)
 		elapse(30 * time.Second)
 		wantBlocked(t, w, 2, first)
-		elapse(2 * time.Minute) // each has failed again: still since the first time
+		elapse(2 * time.Minute) // Both heads fail again, which must not reset BlockedSince.
 		wantBlocked(t, w, 2, first)
 		f.set(0)
 		elapse(3 * time.Minute)
@@ -73,7 +73,8 @@ func TestBlockedGroups(t *testing.T) {
 	})
 }
 
-// A worker is not told when another finishes a head. It forgets that head when it sees a later message, if not before.
+// A worker is not notified when another worker finishes the head of a blocked group. It stops reporting the group as
+// blocked when it receives a later message from that group, or after a timeout.
 func TestBlockedGroupsAreForgotten(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var f failures
@@ -94,7 +95,7 @@ func TestBlockedGroupsAreForgotten(t *testing.T) {
 		elapse(time.Second)
 		h.Queue.Send(grouped("ga", "a2")...)
 		elapse(time.Second)
-		wantBlocked(t, w, 1, began) // gb: ga has another head, which runs
+		wantBlocked(t, w, 1, began) // Only gb is blocked, because ga has a new head that is running.
 		elapse(5 * time.Second)
 		wantBlocked(t, w, 2, began)
 		f.set(0)
@@ -106,10 +107,10 @@ func TestBlockedGroupsAreForgotten(t *testing.T) {
 	})
 }
 
-// A head whose delay outlasts its successors' delays is still remembered.
+// A group is still reported as blocked if its head is delayed for longer than the messages behind it.
 func TestAGroupIsBlockedForAsLongAsItsHeadStaysAway(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		h.Queue.Faults.NackLatency = time.Second // so that the head comes again alone
+		h.Queue.Faults.NackLatency = time.Second // Ensure that the head is redelivered without its successor.
 		h.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 			if h.RunCount("a") == 1 {
 				return "", dedupe.RetryAfter(errPlain, time.Minute)
@@ -128,7 +129,7 @@ func TestAGroupIsBlockedForAsLongAsItsHeadStaysAway(t *testing.T) {
 	})
 }
 
-// Not every broker gives its messages ids.
+// Not every broker assigns message IDs.
 func TestBlockedGroupsOfMessagesWithoutIDs(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var f failures
@@ -150,7 +151,7 @@ func TestBlockedGroupsOfMessagesWithoutIDs(t *testing.T) {
 	})
 }
 
-// manyGroups hands out one message of each of n groups, and takes them back permanently.
+// manyGroups is a source that delivers one message from each of n groups and never redelivers.
 type manyGroups struct{ n, given int }
 
 func (g *manyGroups) Receive(ctx context.Context, limit int) (msgs []*queue.Message, err error) {

@@ -11,7 +11,8 @@ import (
 
 func inGroup(id string) *Delivery { return &Delivery{Message: &queue.Message{ID: id, Group: "g"}} }
 
-// A long line forgets messages that are away. It must not forget one that has come back meanwhile.
+// A lane that grows too long drops the positions of requeued messages. It must not drop a message that has since been
+// redelivered.
 func TestLongLineKeepsHeldMessages(t *testing.T) {
 	t.Parallel()
 	var o laneSet
@@ -31,7 +32,8 @@ func TestLongLineKeepsHeldMessages(t *testing.T) {
 	}
 }
 
-// A follower on its last delivery is dead-lettered in place of a nack, so it will not return.
+// A message waiting behind the head is dead-lettered instead of nacked if it is on its last delivery. It will not be
+// redelivered, so later messages must not wait for it.
 func TestDeadLetteredFollowerHoldsNoLaterMessageBack(t *testing.T) {
 	t.Parallel()
 	for disposition, want := range map[queue.Disposition]bool{queue.Nacked: true, queue.DeadLettered: false} {
@@ -59,7 +61,8 @@ func TestMessageWithoutIDDoesNotJumpTheLine(t *testing.T) {
 	}
 }
 
-// A message loses its place after a failed ack, or when another worker had it. The source still knows the order.
+// A lane has no position for a message whose ack failed or that was last held by another worker. In that case the lane
+// must follow the order in which the source delivers the messages.
 func TestMessageThatLostItsPlaceIsNotOvertaken(t *testing.T) {
 	t.Parallel()
 	for _, sameResponse := range []bool{true, false} {

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// late returns from a receive of one message only after a while, as over a slow connection.
+// late is a source that simulates a slow connection by delaying the first batch that starts with the given message ID.
 type late struct {
 	*fakeQueue
 
@@ -35,7 +35,8 @@ func (l *late) Receive(ctx context.Context, limit int) ([]*queue.Message, error)
 	return msgs, err
 }
 
-// failsOnce gives a handler whose first run of a key takes so long, and fails with a retry after a while.
+// failsOnce returns a handler whose first run for id fails after the duration takes, with again as its retry delay. All
+// other runs succeed.
 func (h *harness) failsOnce(
 	id string, takes, again time.Duration,
 ) func(context.Context, *dedupe.Operation, order) (string, error) {
@@ -48,8 +49,8 @@ func (h *harness) failsOnce(
 	}
 }
 
-// The head fails while the source is already delivering the next message. That message must wait for the head, although
-// the worker holds nothing of its group when it arrives.
+// The head fails while the source is already delivering the next message. That message must wait for the head's retry,
+// even though the worker holds no other message from the group when it arrives.
 func TestWhatWasGivenOutBehindAHeldHeadDoesNotOvertakeIt(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.NoGroupBlocking = true
@@ -73,7 +74,8 @@ func TestWhatWasGivenOutBehindAHeldHeadDoesNotOvertakeIt(t *testing.T) {
 	})
 }
 
-// A message arrives too early, and its nack outlasts the head's delay. Later messages must still wait for it.
+// A message is nacked because it arrived ahead of its group's head, and the nack takes longer than the head's retry
+// delay. Later messages must still wait for the nacked message.
 func TestNothingOvertakesWhatCameTooEarly(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.NoGroupBlocking = true
@@ -100,8 +102,9 @@ func TestNothingOvertakesWhatCameTooEarly(t *testing.T) {
 	})
 }
 
-// A Receive may block for hours. Its messages must not count as fetched before the head was nacked. Otherwise every
-// worker that once held the head would nack them and use up their receives.
+// Receive may block for hours, so a call that began before the head was nacked did not necessarily fetch its messages
+// before the nack. If workers assumed that it did, each one that once held the head would nack those messages and raise
+// their receive counts.
 func TestAHeadThatWasDoneElsewhereCostsNoReceives(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -127,7 +130,7 @@ func TestAHeadThatWasDoneElsewhereCostsNoReceives(t *testing.T) {
 	})
 }
 
-// A running head's visibility timeout ends, so the same worker receives it and its successors again. The head stays
+// A running head's visibility timeout expires, so the same worker receives it and its successors again. The head stays
 // first after they have all been nacked and redelivered.
 func TestAHeadThatComesBehindItselfStaysAhead(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
@@ -159,7 +162,7 @@ func TestAHeadThatComesBehindItselfStaysAhead(t *testing.T) {
 func TestGroupWaitsForAMessageWhoseNackFailed(t *testing.T) {
 	for failing, next := range map[string]string{"m-a": "m-b", "m-b": "m-c"} {
 		inBubble(t, func(t *testing.T, h *harness) {
-			h.Queue.NoGroupBlocking = true // this source does not keep it back
+			h.Queue.NoGroupBlocking = true // The source does not enforce the order itself.
 			h.Queue.Faults.Nack = func(m *queue.Message) error {
 				if m.ID == failing {
 					return errBroken
@@ -212,7 +215,7 @@ func TestAnOutageIsNotTheHeadsTime(t *testing.T) {
 		for h.RunCount("a") == 0 {
 			elapse(time.Second)
 		}
-		h.Queue.Send(grouped("g", "c")...) // the lane looks at itself
+		h.Queue.Send(grouped("g", "c")...) // A new message makes the worker reevaluate the lane.
 		elapse(20 * time.Second)
 		w.Stop()
 		if got := h.IDsInRunOrder(); !slices.Equal(got, []string{"a", "b", "c"}) {
@@ -253,7 +256,7 @@ func TestUnknownSkipIsForGroupsOnly(t *testing.T) {
 	})
 }
 
-// slow is a queue whose responses and requeues take their time.
+// slow is a queue that adds random latency to receives and nacks.
 type slow struct {
 	*fakeQueue
 
@@ -283,7 +286,7 @@ func TestRandomCallsKeepTheOrderOfGroups(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
 				d := workertest.NewSeededRand(seed)
 				h.Queue.NoGroupBlocking, h.Source, h.Config.Workers = eager, &slow{h.Queue, d}, 1+int(seed%5)
-				h.Config.Dedupe.MaxAttempts = 1000 // Five failures in a row do happen among 6,000 messages.
+				h.Config.Dedupe.MaxAttempts = 1000 // Among 6,000 messages, some will fail five times in a row.
 				h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 					err := wait(ctx, d.DurationBelow(5*time.Millisecond))
 					if !eager && d.Chance(0.1) {
@@ -333,7 +336,8 @@ func (s shared) Describe() queue.Capabilities {
 	return queue.Capabilities{VisibilityTimeout: s.Visibility, CompetingConsumers: true, MaxReceives: s.maxReceives}
 }
 
-// overlapping has a poll under way whose response only the next Receive collects.
+// overlapping is a source whose first Receive makes a second poll, the response to which is returned by the next
+// Receive.
 type overlapping struct {
 	shared
 
@@ -355,8 +359,8 @@ func (o *overlapping) Receive(ctx context.Context, limit int) ([]*queue.Message,
 	return o.fakeQueue.Receive(ctx, limit)
 }
 
-// The worker has capacity again only after it has nacked the head.
-// The response that it then gets is older than the nack.
+// The worker has no capacity to call Receive again until it has nacked the head. That call returns a message that was
+// polled before the nack, which must not overtake the head.
 func TestResponseOfAnEarlierPollDoesNotOvertakeANack(t *testing.T) {
 	onSharedQueue(t, func(t *testing.T, h *harness) {
 		h.Queue.NoGroupBlocking, h.Source, h.Config.Workers = true, &overlapping{shared: shared{h.Queue, 0}}, 1

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// respondWith makes the handler take a while and return err for keys with the prefix.
+// respondWith makes the handler sleep for the given duration and then return err for keys that start with prefix.
 func (h *harness) respondWith(prefix string, takes time.Duration, err error) {
 	others := h.Handle
 	h.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
@@ -27,7 +27,7 @@ func (h *harness) respondWith(prefix string, takes time.Duration, err error) {
 	}
 }
 
-// redeliver makes the next delivery of each waiting message its second.
+// redeliver receives and nacks each visible message, so that the worker sees it as a redelivery.
 func (h *harness) redeliver() {
 	msgs, _, _ := h.Queue.TakeVisible(1000)
 	for _, m := range msgs {
@@ -36,7 +36,7 @@ func (h *harness) redeliver() {
 }
 
 func TestBusyGroupBehindALongRetryAfterStopsNobody(t *testing.T) {
-	for _, successes := range []int{0, 1} { // A success ends the outage, but not the wait.
+	for _, successes := range []int{0, 1} { // A success ends the outage, but not the RetryAfter delay.
 		inBubble(t, func(t *testing.T, h *harness) {
 			h.Queue.NoGroupBlocking = true
 			h.respondWith("bad", 0, dedupe.RetryAfter(dedupe.Unavailable(errPlain), 50*time.Minute))
@@ -67,7 +67,7 @@ func TestFailingRetriesDoNotProlongAnOutage(t *testing.T) {
 		h.SendMany("bad", 10)
 		defer h.StartWorker().Stop()
 		elapse(time.Minute)
-		h.SendMany("bad-late", 1) // It ends the receive that began before the unavailable errors.
+		h.SendMany("bad-late", 1) // Unblock the Receive call that began before the Unavailable errors.
 		elapse(time.Second)
 		h.SendMany("good", 1)
 		elapse(46 * time.Second)
@@ -87,7 +87,7 @@ func TestOneFailureAmongManyRetriesStopsNobody(t *testing.T) {
 		if n := len(of(h.IDsInRunOrder(), "retry")); n <= 40 {
 			t.Errorf("got %d retries in a minute, want over 40", n)
 		}
-		if !h.Queue.Shared { // Hold times change the order.
+		if !h.Queue.Shared { // On a shared queue, requeuing held messages changes the order.
 			h.WantRuns("retry40", 1)
 		}
 	})
@@ -116,17 +116,17 @@ func TestStoreFailuresDuringAnOutageCostNoExtraDelivery(t *testing.T) {
 			elapse(time.Minute)
 			h.Store.FailAllCalls(nil)
 		}
-		o.WantRecovery(2, h.ifShared(400, 300)) // Each delivery begins with quick tries.
+		o.WantRecovery(2, h.ifShared(400, 300)) // Each redelivery starts with a few rapid retries.
 		h.wantNacksOnlyAfterHoldTimes()
 	})
 }
 
-// SQS may accept an extension for a message that another worker has had in the meantime.
+// SQS may accept a visibility extension even if another worker has received the message in the meantime.
 func TestMessageThatWasVisibleDuringItsRunDoesNotRunAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		began := time.Now()
 		h.Queue.Faults.Extend = func(*queue.Message) error {
-			if time.Since(began) < 27*time.Second { // The worker trusts nine tenths of the visibility timeout.
+			if time.Since(began) < 27*time.Second { // The worker relies on only 90% of the visibility timeout.
 				return errBroken
 			}
 			return nil
@@ -231,7 +231,7 @@ func TestOneUnavailableErrorDoesNotLiftMaxAttempts(t *testing.T) {
 		}
 		h.SendMany("k", 1)
 		h.RunWorkerFor(10 * time.Minute)
-		h.WantRuns("k0", 1+3) // the unavailable error and the attempts
+		h.WantRuns("k0", 1+3) // one Unavailable error plus MaxAttempts
 		h.WantDeadLetter("m-k0", deadletter.Exhausted)
 	})
 }
@@ -244,7 +244,8 @@ func TestPausedWorkerReportsNoOutage(t *testing.T) {
 		defer w.Stop()
 		elapse(time.Minute)
 		w.Pause()
-		elapse(time.Duration(h.ifShared(66, 1)) * time.Second) // An outage outlasts a hold time by a minute.
+		// On a shared queue, an outage is reported for a minute after the last hold time expires.
+		elapse(time.Duration(h.ifShared(66, 1)) * time.Second)
 		if w.Health().ProviderErr != nil {
 			t.Error("the worker still reports an outage, although it holds nothing to probe with")
 		}

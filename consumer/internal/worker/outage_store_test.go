@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Claims fail for ten minutes: nothing runs, and nothing more is received. So a held message loses one receive on a
-// shared queue, and otherwise none.
+// During a ten-minute store outage, the worker runs no handlers and stops receiving. A message that it already holds is
+// therefore redelivered at most once on a shared queue, and never on an exclusive one.
 func TestStoreOutageBurnsNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Config.Workers = 2
@@ -78,7 +78,8 @@ func TestNothingIsReceivedDuringAnOutage(t *testing.T) {
 	})
 }
 
-// A handler whose outcome cannot be written holds its place and its message. Health says so, with the reason.
+// A task whose outcome cannot be written keeps its slot and its message. Health reports the unwritten outcome and the
+// error.
 func TestOutageDuringCompletion(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
@@ -112,7 +113,7 @@ func TestOutageDuringCompletion(t *testing.T) {
 	})
 }
 
-// An effect that has happened is written down even if the message is lost meanwhile.
+// A completed side effect is recorded even if the worker loses the message while it waits for the store.
 func TestOutageDuringCompletionOutlivesTheLossOfTheMessage(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var lost atomic.Bool
@@ -140,7 +141,7 @@ func TestOutageDuringCompletionOutlivesTheLossOfTheMessage(t *testing.T) {
 	})
 }
 
-// A record that cannot be read is one message's trouble, not the worker's.
+// An unreadable record affects only its own message, not the whole worker.
 func TestUnreadableRecordStopsNothing(t *testing.T) {
 	basetest.SkipIfShort(t)
 	inBubble(t, func(t *testing.T, h *harness) {
@@ -164,7 +165,7 @@ func TestUnreadableRecordStopsNothing(t *testing.T) {
 		}
 		for i := range 20 {
 			e := h.Queue.EntryByID(fmt.Sprint("m-bad", i))
-			// The first hold times are too short to tell a bad record from a throttled one.
+			// The first few deliveries are held too briefly to distinguish an unreadable record from a throttled one.
 			noticed := slices.IndexFunc(e.NackDelays, func(d time.Duration) bool { return d >= time.Minute })
 			if e.Deleted || noticed < 0 || noticed > h.ifShared(12, 0) {
 				t.Errorf("message bad%d: gone %v, requeued for %v, want it kept and requeued",
@@ -174,7 +175,7 @@ func TestUnreadableRecordStopsNothing(t *testing.T) {
 	})
 }
 
-// One key is throttled for a minute while all others work: it waits, and does not count as unusable.
+// If the store throttles a single key for a minute, its message waits and the record is not treated as unusable.
 func TestBrownOutOfOneKeyBurnsNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var out atomic.Bool
@@ -239,18 +240,20 @@ func TestProbeStartsAnewAfterAnOutage(t *testing.T) {
 	})
 }
 
-// panics makes the store panic in what on says, and otherwise fail with an error, nil for none.
+// panics makes the store panic in every call for which on returns true. Other calls fail with otherwise, or succeed if
+// it is nil.
 func (h *harness) panics(on func(call string) bool, otherwise error) {
 	h.Store.SetHooks(func(call, _ string, _ store.Record) error {
 		if on(call) {
-			h.Store.HookMu.Unlock() // the script is asked under it
+			h.Store.HookMu.Unlock() // The store holds this lock while it calls the hook.
 			panic("a nil map")
 		}
 		return otherwise
 	}, nil)
 }
 
-// The message is left alone, as after any outcome that could not be written. Its event says that it ran.
+// If the store panics while writing the outcome, the message is abandoned, as with any outcome that could not be
+// written. Its event still reports that the handler ran.
 func TestPanicOfTheStoreAtTheCompletion(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.panics(func(call string) bool { return call == "swap completed" }, nil)
@@ -267,7 +270,7 @@ func TestPanicOfTheStoreAtTheCompletion(t *testing.T) {
 	})
 }
 
-// A probe that panics is a probe that failed.
+// A panic during a store probe is treated as a failed probe.
 func TestPanicOfTheStoreAtTheProbe(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.panics(func(call string) bool { return call == "load" }, errBroken)
@@ -316,8 +319,8 @@ func TestWritesAloneFailingIsOneFault(t *testing.T) {
 		w.Stop()
 		r.WantQueueEmpty()
 		for _, text := range []string{"the store cannot be reached", "the store is reachable again"} {
-			// Once for the outage as it is met first, before it is known that the probe proves nothing, and once for
-			// the rest.
+			// The outage may be logged twice: when it is first detected, and again when the worker finds that writes
+			// still fail after a successful ping.
 			if n := strings.Count(log.String(), text); n < 1 || n > 2 {
 				t.Errorf("%q is said %d times, want once or twice", text, n)
 			}

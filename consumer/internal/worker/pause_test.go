@@ -18,7 +18,7 @@ func TestPause(t *testing.T) {
 		w := r.StartWorker()
 		elapse(time.Second)
 		w.Pause()
-		w.Pause() // no second one
+		w.Pause() // A second call has no effect.
 		elapse(time.Second)
 		h := w.Health()
 		if h.InFlight != 2 || h.Running != 2 ||
@@ -98,12 +98,12 @@ func TestPauseInAnOutage(t *testing.T) {
 	})
 }
 
-// polled is a queue that knows when the broker last responded, as real ones do.
+// polled is a queue that reports when the broker last responded, as real sources do.
 type polled struct {
 	*fakeQueue
 
-	responses time.Duration // how often; 0: never
-	silent    time.Time     // not later than that; zero: it goes on
+	responses time.Duration // interval between broker responses; zero means the broker never responds
+	silent    time.Time     // when the broker stops responding; zero means it never stops
 }
 
 func (p *polled) lastPoll() time.Time {
@@ -129,7 +129,7 @@ func TestLateResponseDoesNotOvertakeInAPause(t *testing.T) {
 		r.Queue.NoGroupBlocking, r.Config.Workers = true, 1
 		r.Handle = workertest.HandlerHangingFor(time.Second)
 		r.Queue.Faults.Nack = func(*queue.Message) error {
-			elapse(10 * time.Millisecond) // until the response below has been made
+			elapse(10 * time.Millisecond) // Wait until LateMessages below has fetched its messages.
 			return nil
 		}
 		r.Queue.Faults.LateMessages = func() []*queue.Message {
@@ -158,8 +158,8 @@ func TestLateResponseDoesNotOvertakeInAPause(t *testing.T) {
 	})
 }
 
-// A pause nacks a group's messages one by one. The first returns with a later one while the second is still being
-// nacked. The later message must wait for the second.
+// Pause nacks a group's messages one at a time. While b is still being nacked, a is redelivered along with a new
+// message, c, which must wait for b.
 func TestNothingOvertakesWhatIsStillOnItsWayBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.NoGroupBlocking, h.Config.Workers = true, 1

@@ -25,7 +25,7 @@ import (
 
 var seeds = flag.Uint64("seeds", 6, "how many storms")
 
-// The invariants hold for any order of goroutines. The bubble also fails the test if a goroutine is left.
+// The invariants must hold however the goroutines are interleaved. synctest also fails the test if a goroutine leaks.
 func TestInvariantsHoldWhenEverythingFailsAtOnce(t *testing.T) {
 	for seed := range basetest.Seeds(t, *seeds) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -37,7 +37,7 @@ func TestInvariantsHoldWhenEverythingFailsAtOnce(t *testing.T) {
 	}
 }
 
-// A chaosTest is a broker, a store and a provider that all fail at random.
+// A chaosTest simulates a broker, a store and a provider that all fail at random.
 type chaosTest struct {
 	t    *testing.T
 	seed uint64
@@ -51,7 +51,8 @@ type chaosTest struct {
 	sent    int
 }
 
-// roll depends only on the seed and on earlier rolls about the same thing.
+// roll returns a pseudorandom number in [0, n). The result depends only on the seed, on about, and on the number of
+// earlier calls with the same value of about.
 func (c *chaosTest) roll(about string, n int) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -63,9 +64,9 @@ func (c *chaosTest) chance(about string, percent int) bool {
 	return !c.baseline.Load() && c.roll(about, 100) < percent
 }
 
-// linger takes one of a few durations, so that many things happen at the same moment.
+// linger sleeps for a random duration. It chooses from only three values so that many events coincide.
 func (c *chaosTest) linger(about string, most time.Duration) {
-	if n := c.roll(about, 3); n > 0 { // In a bubble, timers that are due at once can crash the race detector.
+	if n := c.roll(about, 3); n > 0 { // Under synctest, zero-duration timers can crash the race detector.
 		<-time.After(most / 2 * time.Duration(n))
 	}
 }
@@ -122,7 +123,7 @@ func (c *chaosTest) blow() {
 
 // wantRecovery checks that all work gets done, and that no slot or capacity was lost or gained.
 func (c *chaosTest) wantRecovery(p *process) {
-	c.send(1, "a", 0) // Only a message can prove that the store is back.
+	c.send(1, "a", 0) // The worker needs a message to confirm that the store has recovered.
 	<-time.After(time.Hour)
 	c.mu.Lock()
 	left := len(c.entries)
@@ -151,7 +152,7 @@ type process struct {
 
 	s       *chaosTest
 	stop    func()
-	running sync.Map // the lanes in which a handler runs
+	running sync.Map // set of lanes that have a running handler
 }
 
 func (c *chaosTest) start() *process {
@@ -198,7 +199,7 @@ type task struct {
 	s       *chaosTest
 	p       *process
 	e       *entry
-	settled bool // It has no lock, so that the race detector sees calls that overlap.
+	settled bool // deliberately unsynchronized, so that the race detector catches concurrent calls
 }
 
 func (tk *task) KeyAttr() slog.Attr { return slog.String("key", tk.Key) }
@@ -253,7 +254,7 @@ func (tk *task) handle(ctx context.Context) {
 	tk.checkStart()
 	tk.s.mayCrash(tk.Key, true)
 	if tk.s.chance(tk.Key, 2) {
-		<-time.After(2 * time.Minute) // It ignores its context.
+		<-time.After(2 * time.Minute) // Simulate a handler that ignores its context.
 	} else if tk.Scope.Tenant == "slow" || tk.s.chance(tk.Key, 2) {
 		backoff.Sleep(ctx, 90*time.Second)
 	}
@@ -305,21 +306,21 @@ const visibility = time.Minute
 
 var errChaos = errors.New("broken by the chaos test")
 
-// An entry is a message at the chaos test's broker.
+// An entry is a message stored in the simulated broker.
 type entry struct {
 	queue.Message
 
 	tenant     string
 	visibleAt  time.Time
-	revoked    chan struct{} // of the latest delivery
-	done, gone bool          // A task has finished it; the broker has removed it.
+	revoked    chan struct{} // closed to revoke the latest delivery
+	done, gone bool          // whether a task finished the message, and whether the broker deleted it
 }
 
 func (c *chaosTest) shared() bool { return c.seed%2 == 1 }
 
 func (c *chaosTest) Describe() queue.Capabilities {
 	caps := queue.Capabilities{VisibilityTimeout: visibility, CompetingConsumers: c.shared()}
-	if c.seed%4 == 1 { // Every other shared queue has a limit.
+	if c.seed%4 == 1 { // Half of the shared queues have a receive limit.
 		caps.MaxReceives = 100
 	}
 	return caps
@@ -397,7 +398,7 @@ func (c *chaosTest) call(name string, m *queue.Message, f func(*entry)) error {
 	return nil
 }
 
-// entryOf also reports whether the broker still hides the message for this delivery.
+// entryOf returns the broker's entry for m and reports whether it is still hidden on behalf of this delivery.
 func entryOf(m *queue.Message) (e *entry, hidden bool) {
 	e, _ = m.Receipt.(*entry)
 	return e, e.ReceiveCount == m.ReceiveCount && e.visibleAt.After(time.Now())

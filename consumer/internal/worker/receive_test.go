@@ -19,7 +19,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A poller that fails at once does not spin, its log is bounded, health says why, and it recovers.
+// If Receive keeps failing immediately, the worker backs off instead of spinning, limits its logging, reports the error
+// in Health, and recovers once the error clears.
 // Reported elsewhere: a missing queue made the poller spin. https://github.com/bbc/sqs-consumer/issues/273
 func TestReceiveThatFailsAtOnce(t *testing.T) {
 	for _, c := range []struct {
@@ -71,7 +72,7 @@ func TestReceiveThatFailsAtOnce(t *testing.T) {
 	}
 }
 
-// One good response ends the back-off: the next fault starts again with short pauses.
+// A successful receive resets the backoff, so the next failure starts with a short delay again.
 func TestReceiveBackoffIsReset(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.Faults.Receive = func(call int) error {
@@ -93,7 +94,8 @@ func TestReceiveBackoffIsReset(t *testing.T) {
 	})
 }
 
-// An empty queue gives no sign but silence: the worker is ready at once, and ready again some time after a fault.
+// Receive blocks on an empty queue, so the absence of errors is the only sign of health. The worker is ready
+// immediately, and becomes ready again some time after an error.
 func TestHealthOnAnEmptyQueue(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Queue.Faults.Receive = func(call int) error {
@@ -123,7 +125,7 @@ func TestHealthOnAnEmptyQueue(t *testing.T) {
 	})
 }
 
-// polling is a source that knows when its broker last responded.
+// polling is a source that reports when its broker last responded.
 type polling struct {
 	*fakeQueue
 
@@ -159,7 +161,7 @@ func TestHealthOfAPoller(t *testing.T) {
 	})
 }
 
-// A failed ack is no failed handler: the message comes back and is replayed from the record.
+// A failed ack is not a handler failure. The message is redelivered, and its result is replayed from the record.
 func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Queue.Faults.Ack = func(m *queue.Message) error {
@@ -188,12 +190,12 @@ func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 	})
 }
 
-// 100,000 messages are offered to a worker of zero-valued settings.
+// A worker with default settings holds only a few messages at a time, even if the queue contains 100,000.
 // Reported elsewhere: a worker loaded the whole queue. https://github.com/AlexeyBogdan95/SqsPoller/issues/49
 func TestWhatIsHeldIsBounded(t *testing.T) {
 	basetest.SkipIfShort(t)
 	inCostlyBubble(t, func(t *testing.T, r *harness) {
-		body := []byte(`{"amount":1,"pad":"` + strings.Repeat("x", 200<<10) + `"}`) // shared by all
+		body := []byte(`{"amount":1,"pad":"` + strings.Repeat("x", 200<<10) + `"}`) // shared by all messages
 		for i := range 100_000 {
 			m := message(fmt.Sprint("k", i), "")
 			m.Body = body
@@ -204,14 +206,14 @@ func TestWhatIsHeldIsBounded(t *testing.T) {
 		runtime.GC()
 		runtime.ReadMemStats(&before)
 		w := r.StartWorker()
-		elapse(10500 * time.Millisecond) // between two ends of handlers
+		elapse(10500 * time.Millisecond) // Measure while the handlers are halfway through a run.
 		runtime.GC()
 		runtime.ReadMemStats(&after)
 		if h := w.Health(); h.InFlight > 26 || h.Running > 16 || h.Running < 10 {
 			t.Errorf("health %+v, want at most 26 held and 16 running", h)
 		}
 		w.Stop()
-		most := r.ifShared(16+20, 26) // On a shared queue, 20 messages take no capacity while they are acked.
+		most := r.ifShared(16+20, 26) // On a shared queue, up to 20 pending acks do not count against capacity.
 		if r.Queue.MaxInFlight > most || r.MaxConcurrent != 16 {
 			t.Errorf("%d held and %d running at most, want %d and 16", r.Queue.MaxInFlight, r.MaxConcurrent, most)
 		}
@@ -224,7 +226,7 @@ func TestWhatIsHeldIsBounded(t *testing.T) {
 	})
 }
 
-// careless breaks the promises of a source: it returns nothing without an error, and more than it was asked for.
+// careless violates the Source contract: it can return an empty batch with no error, or more messages than requested.
 type careless struct {
 	*fakeQueue
 
@@ -259,7 +261,7 @@ func TestCarelessSource(t *testing.T) {
 	})
 }
 
-// Brokers bill calls: a worker that is always busy receives in batches all the same.
+// Brokers charge per request, so a worker must receive in batches even when it is constantly busy.
 func TestBusyWorkerReceivesInBatches(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		d := workertest.NewSeededRand(1)
@@ -278,7 +280,7 @@ func TestBusyWorkerReceivesInBatches(t *testing.T) {
 	})
 }
 
-// A panic in a source fails only that call. The process goes on, and each message takes effect once.
+// A panic in a source fails only that call. The process keeps running, and each message takes effect once.
 func TestSourceThatPanics(t *testing.T) {
 	for _, call := range []string{"receive", "ack", "nack", "extend", "dead-letter", "close"} {
 		t.Run(call, func(t *testing.T) {
@@ -332,7 +334,7 @@ func TestSourceThatPanics(t *testing.T) {
 	}
 }
 
-// nils is a source that hands out nothing among its messages.
+// nils is a source that includes a nil message in every batch.
 type nils struct{ *fakeQueue }
 
 func (n nils) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
@@ -354,7 +356,7 @@ func TestSourceThatHandsOutNothing(t *testing.T) {
 	})
 }
 
-// prefetching is a source that returns one message a call, and always has another poll under way.
+// prefetching is a source that returns one message per call and always reports another poll in flight.
 type prefetching struct{ *fakeQueue }
 
 func (p prefetching) Describe() queue.Capabilities {
@@ -367,7 +369,8 @@ func (p prefetching) Receive(ctx context.Context, _ int) ([]*queue.Message, erro
 	return p.fakeQueue.Receive(ctx, 1)
 }
 
-// Waiting for a fuller batch saves no call then, and the source requeues a response that nobody collects.
+// If a poll is already in flight, waiting for room for a larger batch saves no request. It also risks having the source
+// requeue the messages because the worker did not collect them.
 func TestPollsUnderWayAreCollectedAtOnce(t *testing.T) {
 	onSharedQueue(t, func(t *testing.T, h *harness) {
 		const workers = 8

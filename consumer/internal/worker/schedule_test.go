@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// nackLog is a source that remembers its nacks.
+// nackLog is a source that records every nack.
 type nackLog struct {
 	queue.Source
 
@@ -73,7 +73,8 @@ func TestStopDelaysAnInterruptedMessageThatHasNoReceiveToSpare(t *testing.T) {
 	}
 }
 
-// A source that is not shared and has no limit keeps the message in its memory, so a long delay would save nothing.
+// An exclusive source with no receive limit keeps nacked messages in memory. Redelivery is free, so there is no reason
+// for a long delay.
 func TestOverflowKeepsItsOrderAndReturnsSoonIfThatIsFree(t *testing.T) {
 	onExclusiveQueue(t, func(t *testing.T, h *harness) {
 		log := h.logNacks(h.Queue)
@@ -118,8 +119,8 @@ func TestProviderErrLastsWhileAnyTenantIsUnavailable(t *testing.T) {
 	})
 }
 
-// A client repeats one request while the provider is unavailable.
-// The copies share a lane, so none can overflow by itself.
+// A client keeps resending the same request while the provider is unavailable. The duplicates share a lane, so they
+// cannot be evicted individually when the parked pool overflows.
 func TestCopiesOfOneUnavailableKeyDoNotStopTheWorker(t *testing.T) {
 	onSharedQueue(t, func(t *testing.T, h *harness) {
 		h.Source = shared{h.Queue, 100}

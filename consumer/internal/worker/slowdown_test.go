@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// loseResponses makes the outcome of each call unknown for a time.
+// loseResponses makes every provider call end with an unknown outcome for the given duration.
 func (h *harness) loseResponses(lasts time.Duration) {
 	back := time.Now().Add(lasts)
 	h.Config.Recovery = dedupe.AtMostOnce()
