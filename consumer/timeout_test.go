@@ -92,7 +92,7 @@ func TestHandlerThatIgnoresItsTimeoutKeepsItsOperationAndItsSuccessCounts(t *tes
 		defer second.Stop()
 		elapse(19 * time.Minute)
 		if h := first.Health(); h.LeakedHandlers != 1 || !h.Ready() {
-			t.Errorf("got %+v, want a ready worker that has left the handler behind", h)
+			t.Errorf("got %+v, want a ready worker with one leaked handler", h)
 		}
 		if !r.Store.PeekRecord(keyOf("k")).Lease.LockedUntil.After(time.Now()) {
 			t.Error("the lease is no longer renewed")
@@ -102,7 +102,7 @@ func TestHandlerThatIgnoresItsTimeoutKeepsItsOperationAndItsSuccessCounts(t *tes
 		r.WantState("k", store.StateCompleted)
 		r.WantQueueEmpty()
 		if len(r.Events) != 1 {
-			t.Errorf("got %d deliveries, want the message hidden until its ack", len(r.Events))
+			t.Errorf("got %d deliveries, want the message to stay hidden until it is acked", len(r.Events))
 		}
 	})
 }
@@ -152,7 +152,7 @@ func TestNoStepBeginsAfterTheTimeout(t *testing.T) {
 		h.RunWorkerFor(time.Hour)
 		h.WantQueueEmpty()
 		if len(paid) != 1 || len(booked) != 1 || booked[0] != 2 {
-			t.Errorf("paid in the runs %v and booked in %v, want [1] and [2]", paid, booked)
+			t.Errorf("paid in runs %v and booked in runs %v, want [1] and [2]", paid, booked)
 		}
 	})
 }
@@ -202,7 +202,7 @@ func TestTheEndOfABatchShortensTheTimeout(t *testing.T) {
 			e, attempts := events[0], h.Store.PeekRecord(keyOf("k")).Retry.Attempt
 			timedOut := errors.Is(e.Err, context.DeadlineExceeded) && e.Duration.Round(time.Second) == want
 			if !timedOut || e.Delay == 0 || attempts != 1 {
-				t.Errorf("Timeout %v: got %+v and %d attempts, want a timeout after %v, a back-off and 1 attempt",
+				t.Errorf("Timeout %v: got %+v and %d attempts, want a timeout after %v, a backoff and 1 attempt",
 					timeout, e, attempts, want)
 			}
 		})
@@ -216,7 +216,7 @@ func TestTimeoutWithoutMeasureIsRejected(t *testing.T) {
 		_, err := workertest.NewConsumer(operation, workertest.NewQueue(time.Second), workertest.NewStore(), noop(),
 			cfg)
 		if err == nil || !strings.Contains(err.Error(), "consumer.NoTimeout") {
-			t.Errorf("%v: got %v, want an error that names consumer.NoTimeout", timeout, err)
+			t.Errorf("%v: got %v, want an error that mentions consumer.NoTimeout", timeout, err)
 		}
 	}
 }

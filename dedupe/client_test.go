@@ -41,7 +41,7 @@ func TestConfigReportsEveryProblem(t *testing.T) {
 		Fingerprint:   fingerprint.Config{Select: "no slash"},
 	})
 	if err == nil {
-		t.Fatal("a client was built")
+		t.Fatal("NewClient succeeded, want an error")
 	}
 	for _, name := range []string{
 		"store is nil", "Window is", "Lease is", "MaxClockSkew is", "MaxAttempts",
@@ -62,12 +62,12 @@ func TestConfigRelations(t *testing.T) {
 		cfg dedupe.Config
 		ok  bool
 	}{
-		"shortest lease":                  {dedupe.Config{Lease: time.Second}, true},
-		"window not above the lease":      {dedupe.Config{Window: 70 * time.Second}, false},
-		"window above lease and margins":  {dedupe.Config{Window: 71 * time.Second}, true},
-		"skew margin below two seconds":   {dedupe.Config{MaxClockSkew: 2*time.Second - 1}, false},
-		"smallest skew margin":            {dedupe.Config{MaxClockSkew: 2 * time.Second}, true},
-		"lease so small that no renewals": {dedupe.Config{Lease: time.Second - 1}, false},
+		"shortest lease":                    {dedupe.Config{Lease: time.Second}, true},
+		"window equal to lease and margins": {dedupe.Config{Window: 70 * time.Second}, false},
+		"window above lease and margins":    {dedupe.Config{Window: 71 * time.Second}, true},
+		"skew margin below two seconds":     {dedupe.Config{MaxClockSkew: 2*time.Second - 1}, false},
+		"smallest skew margin":              {dedupe.Config{MaxClockSkew: 2 * time.Second}, true},
+		"lease too short to renew":          {dedupe.Config{Lease: time.Second - 1}, false},
 	} {
 		if _, err := dedupe.NewClient(newMapStore(), c.cfg); (err == nil) != c.ok {
 			t.Errorf("%s: got %v, want ok %v", name, err, c.ok)
@@ -107,7 +107,7 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 	}
 	for i, name := range names {
 		if name != "invalid" {
-			t.Errorf("value %d out of range is called %q", i, name)
+			t.Errorf("out-of-range value %d has the name %q, want invalid", i, name)
 		}
 	}
 	seen := map[string]bool{}
@@ -121,7 +121,7 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 		seen[a.String()] = true
 	}
 	if len(seen) != 12+4+4 {
-		t.Errorf("names are missing or given twice: %v", seen)
+		t.Errorf("names are missing or duplicated: %v", seen)
 	}
 }
 
@@ -140,7 +140,7 @@ func TestOutboxChangesOnlyAnInvalidKey(t *testing.T) {
 	}
 	sent := report.Record.Result.OutboxMessages
 	if sent[0].Key != "order/17" || !strings.HasPrefix(sent[1].Key, "order_17.sha256-") {
-		t.Errorf("got the keys %s and %s, want only the second respelled", sent[0].Key, sent[1].Key)
+		t.Errorf("got keys %s and %s, want only the second to be rewritten", sent[0].Key, sent[1].Key)
 	}
 }
 
@@ -152,6 +152,6 @@ func TestObservers(t *testing.T) {
 	}
 	dedupe.Observers(f("a "), nil, f("b "))(t.Context(), dedupe.Transition{Event: "claim"})
 	if got := strings.Join(told, ", "); got != "a claim, b claim" {
-		t.Errorf("told %s", got)
+		t.Errorf("got observer calls %s, want a and then b", got)
 	}
 }

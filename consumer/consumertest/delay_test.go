@@ -30,7 +30,7 @@ func TestNoCrashMakesATestWait(t *testing.T) {
 			start := time.Now()
 			status := w.Run(cfg, consumertest.Message("order-17", 4200))
 			if waited := time.Since(start); status != consumertest.Completed || waited > 0 {
-				t.Errorf("got %s after %s, want completed without a wait", status, waited)
+				t.Errorf("got %s after %s, want completed with no delay", status, waited)
 			}
 		})
 	})

@@ -40,7 +40,7 @@ func TestEveryCrashCannotPassInVain(t *testing.T) {
 		child := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run", run)
 		child.Env = append(os.Environ(), "CONSUMERTEST_CASE="+want)
 		if out, err := child.CombinedOutput(); (err == nil) != passes || !strings.Contains(string(out), want) {
-			t.Errorf("got %v and this output, want %q in it:\n%s", err, want, out)
+			t.Errorf("got error %v and the following output, want it to contain %q:\n%s", err, want, out)
 		}
 	}
 }

@@ -50,16 +50,16 @@ func TestKeptStoreLeavesOtherRecordsAlone(t *testing.T) {
 		for range 2 {
 			end := w.Run(cfg, consumertest.Message(key.ID, Payout{ID: key.ID}))
 			if end != consumertest.Completed || bank.Transfers != 1 {
-				t.Errorf("%s with %d transfers, want one", end, bank.Transfers)
+				t.Errorf("got %s with %d transfers, want completed with one", end, bank.Transfers)
 			}
 		}
 	})
 	after, _ := records.Load(t.Context(), key)
 	if before.State != store.StateUnknown || !reflect.DeepEqual(before, after) {
-		t.Errorf("got the record %+v, want %+v, which is unknown", after, before)
+		t.Errorf("got record %+v, want the unchanged unknown record %+v", after, before)
 	}
 	if got := len(slices.Collect(records.All())); got != runs+1 {
-		t.Errorf("the store has %d records, want the old one and %d of the test", got, runs)
+		t.Errorf("the store has %d records, want the existing one plus %d created by the test", got, runs)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestTransactionWithoutAUsableStoreFailsTheTest(t *testing.T) {
 	t.Parallel()
 	dropsTheError := consumer.JSON(func(_ context.Context, op *dedupe.Operation, _ int) (int, error) {
 		_ = op.CompleteWith(func(store.Store, store.Transaction) (store.Transaction, error) {
-			t.Error("the handler got a store")
+			t.Error("the CompleteWith callback ran without a usable store")
 			return nil, errProvider
 		})
 		return 0, nil
@@ -104,7 +104,7 @@ func TestTransactionWithoutAUsableStoreFailsTheTest(t *testing.T) {
 		run.Go(func() { w.Run(cfg, consumertest.Message("k", 1)) })
 		run.Wait()
 		if !strings.Contains(f.why, want) {
-			t.Errorf("got the failure %q, want %q in it", f.why, want)
+			t.Errorf("got failure %q, want it to contain %q", f.why, want)
 		}
 	}
 }
@@ -116,7 +116,7 @@ func TestReconcilersObserverIsKept(t *testing.T) {
 	cfg.Reconciler.Observe = func(_ context.Context, e reconcile.Event) { found = found || e.Found }
 	consumertest.New(t).Run(cfg, consumertest.Message("k", 1))
 	if !found {
-		t.Error("the observer did not hear of the lookup")
+		t.Error("the observer was not notified of the lookup")
 	}
 }
 

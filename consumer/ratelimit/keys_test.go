@@ -41,7 +41,7 @@ func TestEachTenantHasItsRate(t *testing.T) {
 		}})
 		for tenant, want := range map[string]int{"a": 205, "b": 205, "large": 1100} {
 			if got := made(k, tenant, 10*time.Second); got < want-1 || got > want {
-				t.Errorf("%s made %d keys in ten seconds, want %d", tenant, got, want)
+				t.Errorf("%s created %d keys in ten seconds, want %d", tenant, got, want)
 			}
 		}
 	})
@@ -57,7 +57,7 @@ func TestMadeIsPaidBack(t *testing.T) {
 			k.Consume("a")
 		}
 		if wait, ok := k.Reserve("a", time.Hour); !ok || wait != 11*time.Second {
-			t.Errorf("the next waits for %v, %v; want 11s", wait, ok)
+			t.Errorf("Reserve returned %v, %v; want 11s, true", wait, ok)
 		}
 	})
 }
@@ -73,7 +73,7 @@ func TestRejectedReservationsTakeNothing(t *testing.T) {
 			all.Go(func() {
 				for range 100 {
 					if wait, ok := k.Reserve("a", 0); ok || wait < time.Second {
-						t.Errorf("got %v, %v; want a rejection for a second at least", wait, ok)
+						t.Errorf("got %v, %v; want a rejection with a delay of at least a second", wait, ok)
 						return
 					}
 				}
@@ -82,7 +82,7 @@ func TestRejectedReservationsTakeNothing(t *testing.T) {
 		all.Wait()
 		<-time.After(time.Second)
 		if !k.Available("a") {
-			t.Error("after a second the tenant may still not make a key")
+			t.Error("the tenant still cannot create a key after a second")
 		}
 	})
 }
@@ -97,16 +97,16 @@ func TestTenantsAreForgotten(t *testing.T) {
 			k.Available(fmt.Sprint("t", i))
 		}
 		if n := ratelimit.Tenants(k); n > 10_000 {
-			t.Errorf("%d tenants are remembered", n)
+			t.Errorf("%d tenants are tracked, want at most 10,000", n)
 		}
 		if k.Available("busy") {
-			t.Error("a tenant at its limit was forgotten while others rested")
+			t.Error("a tenant at its limit was evicted even though others were idle")
 		}
 		for i := range 100_000 {
 			k.Consume(fmt.Sprint("t", i))
 		}
 		if n := ratelimit.Tenants(k); n > 10_000 {
-			t.Errorf("%d busy tenants are remembered", n)
+			t.Errorf("%d busy tenants are tracked, want at most 10,000", n)
 		}
 	})
 }
@@ -116,7 +116,7 @@ func TestNewNamesWhatIsWrong(t *testing.T) {
 	for _, bad := range []float64{0, -1, math.NaN(), math.Inf(1)} {
 		_, err := ratelimit.New(ratelimit.Config{PerSecond: bad, Burst: -1})
 		if err == nil || !strings.Contains(err.Error(), "PerSecond") || !strings.Contains(err.Error(), "Burst") {
-			t.Errorf("PerSecond %v, Burst -1: %v, want both named", bad, err)
+			t.Errorf("PerSecond %v, Burst -1: got %v, want an error that mentions both fields", bad, err)
 		}
 	}
 }
@@ -132,7 +132,7 @@ func TestRejectedComeOneAfterTheOther(t *testing.T) {
 			want := max(i, 1) * 100
 			wait, ok := k.Reserve("a", 0)
 			if ok || wait.Round(time.Millisecond) != time.Duration(want)*time.Millisecond {
-				t.Fatalf("number %d is to come after %v, want %d ms", i, wait, want)
+				t.Fatalf("reservation %d: got a delay of %v, want %d ms", i, wait, want)
 			}
 		}
 	})

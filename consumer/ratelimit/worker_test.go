@@ -53,7 +53,7 @@ func TestFloodingTenantIsSlowedDown(t *testing.T) {
 		}
 		elapse(57 * time.Second)
 		if n := len(h.IDsInRunOrder()) - 10; n < 300 || n > 60*10+10+26 {
-			t.Errorf("%d operations of the loud tenant ran in a minute, want about 600, and not more", n)
+			t.Errorf("%d operations of the loud tenant ran in a minute, want between 300 and about 600", n)
 		}
 		elapse(2 * time.Hour)
 		c := w.Counts()
@@ -70,10 +70,10 @@ func TestFloodingTenantIsSlowedDown(t *testing.T) {
 			most = max(most, len(h.Queue.EntryByID("m-"+id).ReceiveTimes))
 		}
 		if most > 10 {
-			t.Errorf("a message was received %d times, want few: a queue's own bound would move it away", most)
+			t.Errorf("a message was received %d times, want at most 10 to stay below the queue's receive limit", most)
 		}
 		if c.RateLimited == 0 {
-			t.Error("got no event of a limited delivery, want some")
+			t.Error("no deliveries were counted as rate limited")
 		}
 	})
 }
@@ -100,7 +100,7 @@ func TestKnownKeysAreNotLimited(t *testing.T) {
 			t.Errorf("got %+v, want a replay that did not wait", e)
 		}
 		if e := h.FirstEvent("m-new"); e.Disposition != queue.Nacked || !e.RateLimited || e.Delay < 15*time.Minute {
-			t.Errorf("got %+v, want it requeued until its tenant may make a key", e)
+			t.Errorf("got %+v, want it requeued until its tenant can create a key", e)
 		}
 		w.Stop()
 		h.WantRuns("new", 0)
@@ -128,7 +128,7 @@ func TestLimitedMessagesWaitHere(t *testing.T) {
 		}
 		elapse(500 * time.Millisecond)
 		if took := w.Stop(); took != 0 {
-			t.Errorf("the stop took %v, want none to be waited for", took)
+			t.Errorf("shutdown took %v, want it not to wait for rate-limited messages", took)
 		}
 		if dead := h.Queue.DeadLetters(); len(dead) != 0 {
 			t.Errorf("dead letters: %+v", dead)

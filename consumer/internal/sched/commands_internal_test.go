@@ -95,7 +95,7 @@ func (h *harness) each(names []string, f func(*Entry)) {
 	for _, name := range names {
 		i := slices.IndexFunc(h.s.entries, func(e *Entry) bool { return e.UserData == name })
 		if i < 0 {
-			h.t.Fatalf("%s is not held", name)
+			h.t.Fatalf("the scheduler has no entry named %s", name)
 		}
 		f(h.s.entries[i])
 	}

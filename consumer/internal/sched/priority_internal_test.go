@@ -25,7 +25,7 @@ func TestQuickTenantKeepsItsSlotAmongManySlowOnes(t *testing.T) {
 	for i := range quickTasks {
 		e := s.StartNext(now)
 		if e.Scope.Tenant != "quick" {
-			t.Fatalf("after %d quick tasks, tenant %s got a second slot", i, e.Scope.Tenant)
+			t.Fatalf("after %d fast tasks, tenant %s got a second slot", i, e.Scope.Tenant)
 		}
 		now = now.Add(time.Millisecond)
 		s.Finish(e, RunResult{Outcome: Succeeded}, now)
@@ -46,7 +46,7 @@ func TestStartPicksTheBestOfAllLines(t *testing.T) {
 		if want := bestQueue(s, now); want != nil && !s.allSlotsBusy() {
 			e := s.StartNext(now)
 			if e.readyQueue != want {
-				t.Fatalf("a ready queue of %v has started, want one of %v", e.Scope, want.scope.name)
+				t.Fatalf("started an entry in scope %v, want one in scope %v", e.Scope, want.scope.name)
 			}
 			running = append(running, e)
 			continue
@@ -72,11 +72,11 @@ func TestEntryThatLeftItsLaneIsNotParkedAndHoldsNobody(t *testing.T) {
 	s.MakeLaneHead(next, now)
 	s.Finish(s.StartNext(now), RunResult{Outcome: Unavailable, RetryLocally: true, Delay: time.Second}, now)
 	if err := s.CheckInvariants(now); err != nil || done.IsParked() {
-		t.Errorf("got the pool %v and the error %v, want idle and none", done.pool, err)
+		t.Errorf("got pool %v and error %v, want the idle pool and no error", done.pool, err)
 	}
 	s.ProcessDueTimers(now.Add(time.Hour), 0)
 	if got := s.TakeEvictions(); len(got) != 1 || got[0] != (Eviction{next, EvictHoldExpired}) {
-		t.Errorf("got the evictions %v, want the unavailable entry after its hold time", got)
+		t.Errorf("got evictions %v, want the unavailable entry to be evicted after its hold time", got)
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write what the scripts print into their files")
+var rewrite = flag.Bool("rewrite", false, "update the expected output in the script files")
 
 // Each file in testdata is a script that tests one aspect of the scheduler. A script consists of blocks separated by
 // blank lines. Within a block, a line of dashes separates the commands from their expected output, and lines that begin
@@ -42,7 +42,7 @@ func playFile(t *testing.T, file string) {
 		}
 		blocks[i] = strings.Join(append([]string{commands, "----"}, w.play(commands)...), "\n")
 		if blocks[i] != block && !*rewrite {
-			t.Fatalf("the script says:\n%s\n\nbut the scheduler does:\n%s", block, blocks[i])
+			t.Fatalf("the script expects:\n%s\n\nbut the scheduler produced:\n%s", block, blocks[i])
 		}
 	}
 	if *rewrite {

@@ -28,10 +28,10 @@ func TestDrainLetsHandlersFinish(t *testing.T) {
 		w := h.StartWorker()
 		elapse(time.Second)
 		if took := w.Stop(); took != 19*time.Second {
-			t.Errorf("the stop took %v, want the 19s that handlers needed", took)
+			t.Errorf("shutdown took %v, want the 19s that the handlers needed", took)
 		}
 		if got := len(h.IDsInRunOrder()); got != 2 {
-			t.Errorf("%d handlers were started, want the two of before the stop", got)
+			t.Errorf("%d handlers were started, want only the 2 that started before shutdown", got)
 		}
 		acked, nacked := 0, 0
 		for _, e := range h.Events {
@@ -43,7 +43,7 @@ func TestDrainLetsHandlersFinish(t *testing.T) {
 			}
 		}
 		if waited := h.ifShared(0, 10); acked != 2 || nacked != waited {
-			t.Errorf("%d acked and %d requeued at once, want 2 and the %d that waited", acked, nacked, waited)
+			t.Errorf("%d acked and %d requeued immediately, want 2 and %d", acked, nacked, waited)
 		}
 		if last := h.Queue.Journal.All(); last[len(last)-1] != "close" {
 			t.Errorf("the source was not closed last: %q", last[len(last)-1])
@@ -67,7 +67,7 @@ func TestDrainIsBoundedWhileTheStoreHangs(t *testing.T) {
 		w := h.StartWorker()
 		elapse(30 * time.Second)
 		if took := w.Stop(); took > longestStop {
-			t.Errorf("the stop took %v, want it bounded", took)
+			t.Errorf("shutdown took %v, want at most 28s", took)
 		}
 	})
 }
@@ -89,7 +89,7 @@ func TestDrainIsBoundedWhileTheProbeHangs(t *testing.T) {
 		elapse(time.Minute)
 		time.AfterFunc(time.Hour, func() { close(woken) })
 		if took := w.Stop(); took > longestStop {
-			t.Errorf("the stop took %v, want it bounded", took)
+			t.Errorf("shutdown took %v, want at most 28s", took)
 		}
 		<-woken
 	})
@@ -108,10 +108,10 @@ func TestLateResponseIsRequeued(t *testing.T) {
 		w := h.StartWorker()
 		elapse(time.Second)
 		if took := w.Stop(); took > time.Second {
-			t.Errorf("the stop took %v", took)
+			t.Errorf("shutdown took %v", took)
 		}
 		if got := h.Queue.CallCount("nack"); got != 10 || len(h.IDsInRunOrder()) != 0 {
-			t.Errorf("%d requeued and %d run, want all 10 back", got, len(h.IDsInRunOrder()))
+			t.Errorf("%d requeued and %d run, want all 10 requeued and none run", got, len(h.IDsInRunOrder()))
 		}
 		if h.Store.TotalCalls() != 0 {
 			t.Errorf("%d calls to the store, want none", h.Store.TotalCalls())
@@ -129,7 +129,7 @@ func TestNothingStartsAfterTheStop(t *testing.T) {
 		var stopped atomic.Bool
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if stopped.Load() {
-				t.Errorf("%s was started after the stop", op.Key().ID)
+				t.Errorf("%s was started after shutdown began", op.Key().ID)
 			}
 			return "done", wait(ctx, 10*time.Second)
 		}
@@ -158,10 +158,10 @@ func TestClaimUnderWayAtTheStopIsGivenBack(t *testing.T) {
 				h.WantRuns("k", 0)
 				rec := h.Store.PeekRecord(keyOf("k"))
 				if rec.State != store.StateRetryable || rec.Retry.Attempt != 0 || rec.MayHaveUnrecordedEffect() {
-					t.Errorf("record %+v, want it retryable, uncounted and not doubtful", rec)
+					t.Errorf("record %+v, want it retryable with no attempts and no possible side effect", rec)
 				}
 				if e := h.FirstEvent("m-k"); e.Disposition != queue.Nacked || e.Delay != 0 || e.Ran {
-					t.Errorf("got %+v, want it requeued at once, not run", e)
+					t.Errorf("got %+v, want it requeued immediately without running", e)
 				}
 			})
 		})
@@ -176,7 +176,7 @@ func TestGroupIsRequeuedInOrderAtTheStop(t *testing.T) {
 		elapse(time.Second)
 		w.Stop()
 		if got := h.IDsInRunOrder(); !slices.Equal(got, []string{"a"}) {
-			t.Errorf("ran %q, want the head only", got)
+			t.Errorf("ran %q, want only the head", got)
 		}
 		if got := of(h.Queue.Journal.All(), "nack"); !slices.Equal(got, []string{"nack m-b", "nack m-c"}) {
 			t.Errorf("requeued %q, want the rest in order", got)
@@ -196,10 +196,10 @@ func TestRunReportsThatClosingFailedAndRunsOnce(t *testing.T) {
 		elapse(time.Second)
 		cancel()
 		if err := <-done; !errors.Is(err, errBroken) {
-			t.Errorf("Run returned %v, want what closing failed with", err)
+			t.Errorf("Run returned %v, want the error from Close", err)
 		}
 		if err := c.Run(t.Context()); err == nil {
-			t.Error("a second Run was accepted")
+			t.Error("the second call to Run succeeded, want an error")
 		}
 	})
 }
@@ -238,7 +238,7 @@ func TestReconcilerDrainsNoLongerThanItsWorker(t *testing.T) {
 		w := h.StartWorker()
 		query := <-asked
 		if w.Stop(); query.Err() == nil {
-			t.Error("the lookup outlives Run")
+			t.Error("the lookup is still running after Run returned")
 		}
 	})
 }
@@ -265,7 +265,7 @@ func TestStopEndsInTimeAlthoughTheHandlerAndTheSourceHang(t *testing.T) {
 			w := h.StartWorker()
 			elapse(time.Second)
 			if took := w.Stop(); took > want {
-				t.Errorf("DrainTimeout %v: the stop took %v, want at most %v", drain, took, want)
+				t.Errorf("DrainTimeout %v: shutdown took %v, want at most %v", drain, took, want)
 			}
 			elapse(time.Hour)
 		})
@@ -301,13 +301,13 @@ func TestStopInEachMode(t *testing.T) {
 		state    store.State
 		runs     int // total number of times the side effect runs
 	}{
-		"rerun":                  {dedupe.AtLeastOnce(), false, store.StateRetryable, 2},
-		"same key":               {dedupe.SameKey(24 * time.Hour), true, store.StateRetryable, 2},
-		"rerun, nothing started": {lookup, false, store.StateRetryable, 2},
-		"rerun unless, started":  {lookup, true, store.StateUnknown, 1},
-		"no_rerun":               {dedupe.AtMostOnce(), false, store.StateUnknown, 1},
-		"unknown, it says":       {lookup, true, store.StateUnknown, 1},
-		"not committed":          {lookup, true, store.StateRetryable, 2},
+		"rerun":                   {dedupe.AtLeastOnce(), false, store.StateRetryable, 2},
+		"same key":                {dedupe.SameKey(24 * time.Hour), true, store.StateRetryable, 2},
+		"lookup, no step started": {lookup, false, store.StateRetryable, 2},
+		"lookup, step started":    {lookup, true, store.StateUnknown, 1},
+		"no_rerun":                {dedupe.AtMostOnce(), false, store.StateUnknown, 1},
+		"explicitly unknown":      {lookup, true, store.StateUnknown, 1},
+		"not committed":           {lookup, true, store.StateRetryable, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
@@ -319,7 +319,7 @@ func TestStopInEachMode(t *testing.T) {
 					}
 					<-ctx.Done()
 					switch name {
-					case "unknown, it says":
+					case "explicitly unknown":
 						return "", dedupe.Unknown(ctx.Err())
 					case "not committed":
 						return "", dedupe.NotCommitted(ctx.Err())
@@ -335,7 +335,7 @@ func TestStopInEachMode(t *testing.T) {
 				w.Stop()
 				h.WantState("k", c.state)
 				if rec := h.Store.PeekRecord(keyOf("k")); rec.Retry.Attempt != 0 {
-					t.Errorf("attempt %d, want it given back", rec.Retry.Attempt)
+					t.Errorf("got %d attempts, want the interrupted attempt not to count", rec.Retry.Attempt)
 				}
 				e := h.FirstEvent("m-k")
 				if e.Disposition != queue.Nacked || (e.Delay == 0) != (c.state == store.StateRetryable) {
@@ -343,7 +343,7 @@ func TestStopInEachMode(t *testing.T) {
 				}
 				h.RunWorkerFor(time.Hour)
 				if got := int(runs.Load()); got != c.runs {
-					t.Errorf("got %d runs of the effect, want %d", got, c.runs)
+					t.Errorf("the side effect ran %d times, want %d", got, c.runs)
 				}
 				if name == "no_rerun" { // AtMostOnce has no lookup, so the operation needs attention.
 					h.WantState("k", store.StateUnknown)
@@ -384,14 +384,14 @@ func TestDrainTellsItsProgress(t *testing.T) {
 			`msg=stopped operation=pay took=23s held=0 received=5 acked=2 nacked=3 abandoned=0 dead_lettered=0`,
 		} {
 			if !strings.Contains(text, want) {
-				t.Errorf("the log does not say %s:\n%s", want, text)
+				t.Errorf("the log does not contain %s:\n%s", want, text)
 			}
 		}
 		if strings.Contains(text, "abandoning a running handler") {
-			t.Errorf("the log warns of a handler that has returned:\n%s", text)
+			t.Errorf("the log warns about abandoning a handler that returned:\n%s", text)
 		}
 		if n := strings.Count(text, "waiting for handlers"); n != 4 {
-			t.Errorf("told %d times, want 4:\n%s", n, text)
+			t.Errorf("progress was logged %d times, want 4:\n%s", n, text)
 		}
 	})
 }
@@ -416,7 +416,7 @@ func TestDrainTellsWhatIsLeftBehind(t *testing.T) {
 			`msg=stopped operation=pay took=22s held=0 received=1 acked=0 nacked=0 abandoned=1 dead_lettered=0`,
 		} {
 			if !strings.Contains(log.String(), want) {
-				t.Errorf("the log does not say %s:\n%s", want, log.String())
+				t.Errorf("the log does not contain %s:\n%s", want, log.String())
 			}
 		}
 		h.WantState("k", store.StateInProgress)
@@ -443,7 +443,7 @@ func TestAWorkerSaysThatItReceives(t *testing.T) {
 			want := `level=INFO msg=receiving operation=pay from="the queue refunds" workers=`
 			got := log.String()
 			if strings.Count(got, "msg=receiving") != 1 || !strings.Contains(got, want) || !strings.Contains(got, by) {
-				t.Errorf("got %s, want once %s and %q", got, want, by)
+				t.Errorf("got %s, want exactly one line with %s and %q", got, want, by)
 			}
 		})
 	}

@@ -32,7 +32,7 @@ func TestFailingWidelyNeedsSeveralKeysAndTenants(t *testing.T) {
 			w := h.StartWorker()
 			defer w.Stop()
 			if elapse(6 * time.Minute); w.Health().FailingWidely != c.want {
-				t.Errorf("%s: got %t", name, !c.want)
+				t.Errorf("%s: unexpected FailingWidely value %t", name, !c.want)
 			}
 		})
 	}
@@ -46,11 +46,11 @@ func TestFailingWidelyEndsWithASuccessOrAfterFiveMinutes(t *testing.T) {
 			w := h.StartWorker()
 			defer w.Stop()
 			if elapse(time.Second); !w.Health().FailingWidely {
-				t.Error("three failed keys are not reported")
+				t.Error("FailingWidely is false after three keys failed")
 			}
 			h.SendMany("good", successes)
 			if elapse(after); w.Health().FailingWidely {
-				t.Errorf("they are still reported after %v and %d successes", after, successes)
+				t.Errorf("FailingWidely is still true after %v and %d successes", after, successes)
 			}
 		})
 	}

@@ -78,7 +78,7 @@ func (h *harness) wantNacksOnlyAfterHoldTimes() {
 				left = e.ReceiveTimes[i+1]
 			}
 			if held := left.Sub(e.ReceiveTimes[i]); !h.Queue.Shared || delay > 0 || held < mean/2 {
-				h.T.Errorf("delivery %d of %s was nacked after %v, for %v", i+1, e.Message.ID, held, delay)
+				h.T.Errorf("delivery %d of %s was nacked after %v with a delay of %v", i+1, e.Message.ID, held, delay)
 			}
 		}
 	}

@@ -31,9 +31,9 @@ func TestNoStall(t *testing.T) {
 	}{
 		{"an empty queue", 0, nil},
 		{"a long handler", 1, func(r *harness) { r.Handle = long }},
-		{"long handlers in all places", 20, func(r *harness) { r.Handle = long }},
-		{"the store is out", 5, func(r *harness) { r.Store.FailAllCalls(errBroken) }},
-		{"the broker is out", 5, func(r *harness) { r.Queue.Faults.Receive = func(int) error { return errBroken } }},
+		{"long handlers in all slots", 20, func(r *harness) { r.Handle = long }},
+		{"the store is down", 5, func(r *harness) { r.Store.FailAllCalls(errBroken) }},
+		{"the broker is down", 5, func(r *harness) { r.Queue.Faults.Receive = func(int) error { return errBroken } }},
 		{"outcomes cannot be written", 5, func(r *harness) {
 			r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 				r.Store.FailAllCalls(errBroken)
@@ -72,14 +72,14 @@ func TestNoStall(t *testing.T) {
 func TestTheEndOfALongHandlerIsNoStall(t *testing.T) {
 	const aMoment = 4 * time.Second
 	for name, set := range map[string]func(r *harness){
-		"it is slow to return after its timeout": func(r *harness) {
+		"the handler is slow to return after its timeout": func(r *harness) {
 			r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 				<-ctx.Done()
 				elapse(aMoment)
 				return "", ctx.Err()
 			}
 		},
-		"its message is slow to send": func(r *harness) {
+		"the outbox message is slow to send": func(r *harness) {
 			r.Config.Dedupe.Sender = outbox.SendFunc(func(ctx context.Context, _ store.OutboxBatch) error {
 				return wait(ctx, aMoment)
 			})
@@ -129,7 +129,7 @@ func TestHungHandlersAreAStall(t *testing.T) {
 		w := r.StartWorker()
 		elapse(10 * time.Minute)
 		if h := w.Health(); !h.Live() || h.HungHandlers != 0 || !h.RunningSince.Equal(time.Now().Add(-10*time.Minute)) {
-			t.Errorf("health %+v, want three that run for ten minutes", h)
+			t.Errorf("health %+v, want three handlers that have been running for ten minutes", h)
 		}
 		synctest.Wait() // Let the extensions that are due at this instant succeed before making later ones fail.
 		lost.Store(true)
@@ -139,16 +139,16 @@ func TestHungHandlersAreAStall(t *testing.T) {
 		r.Queue.Send(message("other", `{"amount":1}`))
 		elapse(3 * time.Minute)
 		if h := w.Health(); !h.Live() || h.HungHandlers != 3 {
-			t.Errorf("health %+v, want three that hang, and no stall yet", h)
+			t.Errorf("health %+v, want three hung handlers and no stall yet", h)
 		}
 		elapse(2 * time.Minute)
 		if h := w.Health(); h.Live() || h.Ready() || !strings.Contains(h.Stalled.Error(), "3 of them ignoring") {
-			t.Errorf("stalled: %v, want the three named", h.Stalled)
+			t.Errorf("stalled: %v, want the error to mention the three hung handlers", h.Stalled)
 		}
 		close(release)
 		elapse(time.Second)
 		if h := w.Health(); !h.Live() || h.HungHandlers != 0 {
-			t.Errorf("health %+v, want it to move again", h)
+			t.Errorf("health %+v, want a live worker with no hung handlers", h)
 		}
 		w.Stop()
 	})
@@ -188,21 +188,21 @@ func TestSilentSourceIsAStall(t *testing.T) {
 		w := r.StartWorker()
 		elapse(time.Hour + 4*time.Minute)
 		if h := w.Health(); !h.Live() || !h.Ready() {
-			t.Errorf("health %+v, want nothing wrong", h)
+			t.Errorf("health %+v, want a live and ready worker", h)
 		}
 		elapse(2 * time.Minute)
 		if h := w.Health(); h.Live() || !strings.Contains(h.Stalled.Error(), "the source") {
-			t.Errorf("stalled: %v, want the source named", h.Stalled)
+			t.Errorf("stalled: %v, want the error to mention the source", h.Stalled)
 		}
 		w.Pause()
 		if h := w.Health(); !h.Live() {
-			t.Errorf("stalled in a pause: %v", h.Stalled)
+			t.Errorf("stalled while paused: %v", h.Stalled)
 		}
 		elapse(time.Hour)
 		w.Resume()
 		elapse(4 * time.Minute)
 		if h := w.Health(); !h.Live() {
-			t.Errorf("stalled four minutes after the pause: %v", h.Stalled)
+			t.Errorf("stalled four minutes after resuming: %v", h.Stalled)
 		}
 		elapse(2 * time.Minute)
 		if h := w.Health(); h.Live() {
@@ -246,14 +246,14 @@ func TestLiveFromTheStart(t *testing.T) {
 			ended <- c.Run(curious{ctx, func() {
 				look := looks.Add(1)
 				if h := c.Health(); h.Stalled != nil {
-					t.Errorf("look %d: stalled: %v", look, h.Stalled)
+					t.Errorf("health check %d: stalled: %v", look, h.Stalled)
 				}
 			}})
 		}()
 		elapse(time.Second)
 		cancel()
 		if err := <-ended; err != nil || looks.Load() == 0 {
-			t.Errorf("Run returned %v after %d looks", err, looks.Load())
+			t.Errorf("Run returned %v after %d health checks", err, looks.Load())
 		}
 	})
 }
@@ -276,7 +276,7 @@ func TestPanickingLoggerLeavesNoHandler(t *testing.T) {
 		w := r.StartWorker()
 		elapse(10 * time.Minute)
 		if h := w.Health(); h.Running != 0 {
-			t.Errorf("%d handlers seem to run since %v, want none", h.Running, h.RunningSince)
+			t.Errorf("%d handlers are reported as running since %v, want none", h.Running, h.RunningSince)
 		}
 		w.Stop()
 		r.WantRuns("k", 1)

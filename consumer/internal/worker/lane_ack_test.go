@@ -42,7 +42,7 @@ func withLingeringGroup(t *testing.T, f func(t *testing.T, h *harness)) {
 func wantStarts(t *testing.T, h *harness, want ...string) {
 	t.Helper()
 	if got := h.IDsInRunOrder(); !slices.Equal(got, want) {
-		t.Errorf("got the runs %q, want %q", got, want)
+		t.Errorf("ran %q, want %q", got, want)
 	}
 }
 
@@ -106,7 +106,7 @@ func TestStopSendsTheLingeringAcksOfAGroup(t *testing.T) {
 		w.Cancel()
 		elapse(time.Millisecond)
 		if after := h.Queue.CallCount("ack"); before != 0 || after != 1 {
-			t.Errorf("got %d acks before the stop and %d after it, want 0 and 1", before, after)
+			t.Errorf("got %d acks before shutdown and %d after, want 0 and 1", before, after)
 		}
 		w.Stop()
 		wantStarts(t, h, "a", "b")

@@ -33,12 +33,12 @@ func TestGroupKeepsItsOrderOverAFailure(t *testing.T) {
 		w := h.StartWorker()
 		elapse(100 * time.Millisecond)
 		if got := of(h.IDsInRunOrder(), "g2"); !slices.Equal(got, []string{"g2d", "g2e"}) {
-			t.Errorf("the other group ran %q at first, want all of it in order", got)
+			t.Errorf("the other group initially ran %q, want all of it in order", got)
 		}
 		elapse(time.Minute)
 		w.Stop()
 		if got := of(h.IDsInRunOrder(), "g1"); !slices.Equal(got, []string{"g1a", "g1a", "g1b", "g1c"}) {
-			t.Errorf("the group ran %q, want the head again first, then the rest in order", got)
+			t.Errorf("the group ran %q, want the head retried first, then the rest in order", got)
 		}
 		h.WantQueueEmpty()
 		got := of(h.Queue.Journal.All(), "nack")
@@ -47,7 +47,7 @@ func TestGroupKeepsItsOrderOverAFailure(t *testing.T) {
 		}
 		if d := h.Queue.EntryByID("m-g1a").NackDelays[0]; !slices.Equal(h.Queue.EntryByID("m-g1b").NackDelays,
 			[]time.Duration{d}) {
-			t.Errorf("delays %v and %v, want the head's for both", d, h.Queue.EntryByID("m-g1b").NackDelays)
+			t.Errorf("delays %v and %v, want both to equal the head's delay", d, h.Queue.EntryByID("m-g1b").NackDelays)
 		}
 	})
 }
@@ -70,7 +70,7 @@ func TestNothingOvertakesAHeadThatFailsAtOnce(t *testing.T) {
 		h.WantQueueEmpty()
 		got := slices.DeleteFunc(h.IDsInRunOrder(), func(id string) bool { return len(id) > 1 })
 		if !slices.Equal(got, []string{"a", "a", "b"}) {
-			t.Errorf("the group ran %q, want the head again before what is behind it", got)
+			t.Errorf("the group ran %q, want the head retried before its successor", got)
 		}
 	})
 }
@@ -88,7 +88,7 @@ func TestWaitingBehindANewHeadStartsAnew(t *testing.T) {
 		w.Stop()
 		h.WantQueueEmpty()
 		if n := h.Queue.CallCount("nack"); n != 0 {
-			t.Errorf("%d requeued, want all to wait: none for ten seconds", n)
+			t.Errorf("%d requeued, want none because no head ran for ten seconds", n)
 		}
 	})
 }
@@ -107,13 +107,13 @@ func TestPoisonStopsItsGroupForABoundedTime(t *testing.T) {
 		w := h.StartWorker()
 		elapse(time.Second / 4)
 		if got := of(h.IDsInRunOrder(), "b"); !slices.Equal(got, []string{"b1", "b2"}) {
-			t.Errorf("the other group ran %q at first, want both", got)
+			t.Errorf("the other group initially ran %q, want both", got)
 		}
 		elapse(time.Minute)
 		w.Stop()
 		h.WantDeadLetter("m-a1", deadletter.Exhausted)
 		if got := of(h.IDsInRunOrder(), "a"); !slices.Equal(got, []string{"a1", "a1", "a1", "a2"}) {
-			t.Errorf("the group ran %q, want three attempts, then the next", got)
+			t.Errorf("the group ran %q, want three attempts, then the next message", got)
 		}
 	})
 }
@@ -137,7 +137,7 @@ func TestGroupWaitsWhileItsHeadCannotBeDeadLettered(t *testing.T) {
 			t.Errorf("got %+v, want it requeued with the cause", e)
 		}
 		if w.Health().SettleFailures == 0 {
-			t.Error("health counts no failure")
+			t.Error("SettleFailures is 0, want at least 1")
 		}
 		broken.Store(false)
 		elapse(10 * time.Minute)
@@ -157,7 +157,7 @@ func TestGroupsRunInParallelAndOneByOne(t *testing.T) {
 			mu.Lock()
 			busy[g]++
 			if busy[g] > 1 {
-				t.Errorf("%d of group %s run at a time", busy[g], g)
+				t.Errorf("%d handlers for group %s are running concurrently", busy[g], g)
 			}
 			mu.Unlock()
 			elapse(time.Second)
@@ -176,7 +176,7 @@ func TestGroupsRunInParallelAndOneByOne(t *testing.T) {
 		w.Stop()
 		h.WantQueueEmpty()
 		if h.MaxConcurrent != 5 {
-			t.Errorf("%d handlers ran at a time, want one for each group", h.MaxConcurrent)
+			t.Errorf("%d handlers ran concurrently, want one for each group", h.MaxConcurrent)
 		}
 	})
 }
@@ -192,7 +192,7 @@ func TestGroupBehindALongHeadGoesBackInOrderAndRunsInOrder(t *testing.T) {
 		h.Queue.Send(grouped("g", "a", "b", "c", "d")...)
 		h.RunWorkerFor(time.Hour)
 		if got := h.IDsInRunOrder(); !slices.Equal(got, []string{"a", "b", "c", "d"}) {
-			t.Errorf("ran %q, want the order kept", got)
+			t.Errorf("ran %q, want the order preserved", got)
 		}
 		h.WantQueueEmpty()
 		got := of(h.Queue.Journal.All(), "nack")
@@ -214,11 +214,11 @@ func TestWhatIsLeftBehindALongSecondHeadIsRequeued(t *testing.T) {
 		w := h.StartWorker()
 		elapse(14 * time.Second)
 		if n := h.Queue.CallCount("nack"); n != 0 {
-			t.Errorf("%d requeued after nine seconds of the second head, want it to wait", n)
+			t.Errorf("%d requeued 9s after the second head started, want 0", n)
 		}
 		elapse(2 * time.Second)
 		if n := h.Queue.CallCount("nack"); n != 1 {
-			t.Errorf("%d requeued after eleven seconds of the second head, want one", n)
+			t.Errorf("%d requeued 11s after the second head started, want 1", n)
 		}
 		elapse(time.Hour)
 		w.Stop()
@@ -245,10 +245,10 @@ func TestLeftHeadSendsBackWhatIsBehind(t *testing.T) {
 		h.Queue.Send(grouped("g", "a", "b")...)
 		h.RunWorkerFor(10 * time.Minute)
 		if got := h.IDsInRunOrder(); !slices.Equal(got, []string{"a", "a", "b"}) {
-			t.Errorf("ran %q, want the head again before what is behind it", got)
+			t.Errorf("ran %q, want the head retried before its successor", got)
 		}
 		if e := h.FirstEvent("m-a"); e.Disposition != queue.Abandoned || !errors.Is(e.Err, queue.ErrNotHeld) {
-			t.Errorf("got %+v, want it left alone since it is no longer held", e)
+			t.Errorf("got %+v, want it abandoned because it is no longer held", e)
 		}
 		h.WantQueueEmpty()
 	})
@@ -271,7 +271,7 @@ func TestCopiesOfAKeyMeetInMemory(t *testing.T) {
 			t.Errorf("%d calls to the store, want a claim, a completion and three replays", got)
 		}
 		if n := h.Queue.CallCount("nack"); n != 0 {
-			t.Errorf("%d copies were requeued, want none", n)
+			t.Errorf("%d duplicates were requeued, want none", n)
 		}
 	})
 }
@@ -294,7 +294,7 @@ func TestCopyOfAFailedKeyDoesNotRunBeforeItsDelay(t *testing.T) {
 		h.WantRuns("k", 2)
 		h.WantQueueEmpty()
 		if len(at) == 2 && at[1].Sub(at[0]) < time.Minute {
-			t.Errorf("the second attempt started %v after the first, want the delay of a minute kept", at[1].Sub(at[0]))
+			t.Errorf("the second attempt started %v after the first, want at least a minute", at[1].Sub(at[0]))
 		}
 	})
 }
@@ -318,29 +318,29 @@ func TestCopyBehindALongHeadIsRequeued(t *testing.T) {
 		w := h.StartWorker()
 		elapse(9 * time.Second)
 		if n := h.Queue.CallCount("nack"); n != 0 {
-			t.Errorf("%d requeued after 9s, want it to wait", n)
+			t.Errorf("%d requeued after 9s, want 0", n)
 		}
 		elapse(2 * time.Second)
 		got := h.FirstEvent("early")
 		if got.Disposition != queue.Nacked || got.Outcome != outcome.InProgress || got.Requeued ||
 			got.Delay < 10*time.Second {
-			t.Errorf("got %+v, want it busy and nacked for as long as the head has run", got)
+			t.Errorf("got %+v, want it nacked as in progress and delayed by the head's running time", got)
 		}
 		elapse(10 * time.Minute)
 		send("late")
 		elapse(time.Millisecond)
 		if got := h.FirstEvent("late"); got.Delay < 10*time.Minute {
-			t.Errorf("got %+v, want it requeued at once for as long as the head has run", got)
+			t.Errorf("got %+v, want it nacked immediately and delayed by the head's running time", got)
 		}
 		elapse(3 * time.Hour)
 		w.Stop()
 		h.WantRuns("k", 1)
 		h.WantQueueEmpty()
 		if n := len(h.Queue.EntryByID("early").ReceiveTimes); n > 12 {
-			t.Errorf("received %d times in an hour, want the logarithm", n)
+			t.Errorf("received %d times in an hour, want at most 12 because the delay grows exponentially", n)
 		}
 		if got := h.Store.CallCountFor("k"); got > 2+2+2*60*3 {
-			t.Errorf("%d calls to the store", got)
+			t.Errorf("too many calls to the store: %d", got)
 		}
 	})
 }
@@ -359,10 +359,10 @@ func TestCopiesInDifferentGroups(t *testing.T) {
 		elapse(time.Millisecond)
 		e := h.FirstEvent("two")
 		if e.Disposition != queue.Nacked || e.Outcome != outcome.InProgress || e.Delay < time.Second {
-			t.Errorf("got %+v, want it busy", e)
+			t.Errorf("got %+v, want it nacked as in progress", e)
 		}
 		if got := h.Store.CallCountFor("k"); got != calls {
-			t.Errorf("%d calls to the store for the copy, want none: both are in this process", got-calls)
+			t.Errorf("%d store calls for the duplicate, want none because the original is in this process", got-calls)
 		}
 		elapse(time.Minute)
 		w.Stop()
@@ -380,7 +380,7 @@ func TestFailedDeadLetterAndItsGroup(t *testing.T) {
 	}{
 		{"another worker has the message", queue.ErrNotHeld, time.Minute},
 		{"one failed call", errBroken, time.Minute},
-		{"no place", fmt.Errorf("full: %w", queue.ErrNoDeadLetterQueue), 6 * time.Minute},
+		{"no dead-letter queue", fmt.Errorf("full: %w", queue.ErrNoDeadLetterQueue), 6 * time.Minute},
 		{"needs attention", fmt.Errorf("gone: %w", queue.ErrMisconfigured), 6 * time.Minute},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -403,7 +403,7 @@ func TestFailedDeadLetterAndItsGroup(t *testing.T) {
 				// group does not have to wait.
 				want := c.after == time.Minute || h.Queue.Shared && errors.Is(c.err, queue.ErrMisconfigured)
 				if got := h.RunCount("b") == 1 && h.RunCount("c") == 1; got != want {
-					t.Errorf("after a minute the rest of the group has run: %v, want %v", got, want)
+					t.Errorf("the rest of the group ran within a minute: got %v, want %v", got, want)
 				}
 				elapse(c.after)
 				w.Stop()

@@ -29,7 +29,7 @@ func TestVisibilityIsKeptWhileMessagesRunAndWait(t *testing.T) {
 			t.Errorf("health %+v, want 6 held and 2 running", h)
 		}
 		if got := r.Queue.CallCount("extend"); got < 6*9*60/30 || got > 6*9*60/10 {
-			t.Errorf("%d extensions in 9 minutes for 6 messages, want one each every ten seconds", got)
+			t.Errorf("%d extensions in 9 minutes for 6 messages, want one per message every ten seconds", got)
 		}
 		elapse(25 * time.Minute)
 		w.Stop()
@@ -43,7 +43,7 @@ func TestVisibilityIsKeptWhileMessagesRunAndWait(t *testing.T) {
 		extends := r.Queue.CallCount("extend")
 		elapse(time.Hour)
 		if n := r.Queue.CallCount("extend"); n != extends {
-			t.Errorf("%d extensions after all was done", n-extends)
+			t.Errorf("%d extensions after all messages were settled, want none", n-extends)
 		}
 	})
 }
@@ -70,7 +70,7 @@ func TestVisibilitySurvivesFailedExtensions(t *testing.T) {
 				w := r.StartWorker()
 				elapse(11 * time.Minute)
 				if h := w.Health(); name != "slow" && h.ExtendFailures == 0 {
-					t.Error("health counts no failed extension")
+					t.Error("ExtendFailures is 0, want at least 1")
 				}
 				w.Stop()
 				r.WantRuns("k", 1)
@@ -119,10 +119,10 @@ func TestHandlerIsCanceledWhenItsMessageIsNoLongerHeld(t *testing.T) {
 		w := h.StartWorker()
 		elapse(15 * time.Second)
 		if !errors.Is(cause.get(), queue.ErrNotHeld) {
-			t.Errorf("the handler's context ended with %v, want ErrNotHeld", cause.get())
+			t.Errorf("the handler's context was canceled with %v, want ErrNotHeld", cause.get())
 		}
 		if e := h.FirstEvent("m-k"); e.Disposition != queue.Abandoned || !errors.Is(e.Err, queue.ErrNotHeld) || !e.Ran {
-			t.Errorf("got %+v, want it left alone", e)
+			t.Errorf("got %+v, want it abandoned", e)
 		}
 		if n := h.Queue.CallCount("ack") + h.Queue.CallCount("nack") + h.Queue.CallCount("dead-letter"); n != 0 {
 			t.Errorf("%d calls for a message that is no longer held, want none", n)
@@ -150,15 +150,15 @@ func TestHandlerIsCanceledWhenItsMessageIsRevoked(t *testing.T) {
 				close(revoked)
 				elapse(time.Millisecond)
 				if !errors.Is(cause.get(), queue.ErrNotHeld) {
-					t.Errorf("the handler's context ended with %v, want ErrNotHeld", cause.get())
+					t.Errorf("the handler's context was canceled with %v, want ErrNotHeld", cause.get())
 				}
 				for _, id := range []string{"m-a", "m-b"} {
 					if e := h.FirstEvent(id); e.Disposition != queue.Abandoned || !errors.Is(e.Err, queue.ErrNotHeld) {
-						t.Errorf("got %+v, want it left alone", e)
+						t.Errorf("got %+v, want it abandoned", e)
 					}
 				}
 				if n := len(h.IDsInRunOrder()); n != 1 {
-					t.Errorf("%d handlers were started, want not the one that waited", n)
+					t.Errorf("%d handlers were started, want 1 because the waiting message must not start", n)
 				}
 				if n := h.Queue.CallCount("ack") + h.Queue.CallCount("nack"); n != 0 {
 					t.Errorf("%d calls for messages that were revoked, want none", n)
@@ -219,16 +219,16 @@ func TestHandlerIsCanceledWhenItsLeaseIsLost(t *testing.T) {
 		h.Store.Put(rec)
 		elapse(21 * time.Second)
 		if !errors.Is(cause.get(), dedupe.ErrLeaseLost) {
-			t.Errorf("the handler's context ended with %v, want ErrLeaseLost", cause.get())
+			t.Errorf("the handler's context was canceled with %v, want ErrLeaseLost", cause.get())
 		}
 		if e := h.FirstEvent("m-k"); e.Disposition != queue.Abandoned || !errors.Is(e.Err, dedupe.ErrLeaseLost) {
-			t.Errorf("got %+v, want it left alone with the cause", e)
+			t.Errorf("got %+v, want it abandoned with the cause", e)
 		}
 		if n := h.Queue.CallCount("ack") + h.Queue.CallCount("nack"); n != 0 {
 			t.Errorf("%d calls for the message, want none", n)
 		}
 		if got := h.Store.PeekRecord(keyOf("k")); got.Lease.Owner != "another" {
-			t.Errorf("the successor's record was written: %+v", got)
+			t.Errorf("the new owner's record was overwritten: %+v", got)
 		}
 		w.Stop()
 	})
@@ -248,7 +248,7 @@ func TestNackWaitsForAnExtensionUnderWay(t *testing.T) {
 		h.RunWorkerFor(time.Minute)
 		e := h.Queue.EntryByID("m-k")
 		if len(e.ReceiveTimes) != 2 || e.ReceiveTimes[1].Sub(e.ReceiveTimes[0]) > 18*time.Second {
-			t.Errorf("received at %v, want the second five seconds after the nack: no extension may follow it",
+			t.Errorf("received at %v, want a redelivery 5s after the nack; an extension must not override the delay",
 				e.ReceiveTimes)
 		}
 	})
@@ -269,14 +269,14 @@ func TestHoldThatIsOver(t *testing.T) {
 		e := h.FirstEvent("m-waits")
 		if e.Disposition != queue.Abandoned || e.Ran ||
 			!errors.Is(e.Err, queue.ErrNotHeld) || !errors.Is(e.Err, queue.ErrCannotExtend) {
-			t.Errorf("got %+v, want it left, and why", e)
+			t.Errorf("got %+v, want it abandoned with ErrNotHeld and ErrCannotExtend", e)
 		}
 		elapse(6 * time.Second)
 		if e := h.FirstEvent("m-runs"); e.Disposition != queue.Acked || e.Err != nil {
-			t.Errorf("got %+v, want it run to its end and acked", e)
+			t.Errorf("got %+v, want it run to completion and acked", e)
 		}
 		if n := w.Health().ExtendFailures; n != 0 {
-			t.Errorf("%d failed extensions are told, want none", n)
+			t.Errorf("%d failed extensions were reported, want none", n)
 		}
 		w.Stop()
 	})
@@ -370,10 +370,10 @@ func TestHoldOverEndsOnlyWhatWaits(t *testing.T) {
 			runs, waits = waits, runs // Either message may start first.
 		}
 		if e := h.FirstEvent("m-" + runs); e.Disposition != queue.Acked || !e.Ran {
-			t.Errorf("got %+v of the one that ran, want it acked", e)
+			t.Errorf("got %+v for the running message, want it acked", e)
 		}
 		if e := h.FirstEvent("m-" + waits); e.Disposition != queue.Abandoned || e.Ran || e.Duration > 2*time.Second {
-			t.Errorf("got %+v of the one that waited, want it left after a second", e)
+			t.Errorf("got %+v for the waiting message, want it abandoned after a second", e)
 		}
 	})
 }
@@ -415,15 +415,15 @@ func TestRevocationCostsNoAttempt(t *testing.T) {
 		h.Queue.Send(message("k", `{"amount":1}`))
 		h.RunWorkerFor(10 * time.Minute)
 		if n := h.RunCount("k"); n < 7 {
-			t.Fatalf("%d runs, want more than the attempt bound", n)
+			t.Fatalf("%d runs, want more than the attempt limit", n)
 		}
 		rec := workertest.LoadRecord(t, h.NewConsumer().Dedupe(), keyOf("k"))
 		if rec.State != store.StateRetryable || rec.Retry.Attempt != 0 || rec.Attention.Reasons != 0 {
-			t.Errorf("the record is %v after attempt %d, troubled %d; want retryable with no attempt counted",
+			t.Errorf("the record is %v after attempt %d, attention reasons %d; want retryable with no attempt counted",
 				rec.State, rec.Retry.Attempt, rec.Attention.Reasons)
 		}
 		if n := int(src.left.Load()); n < 7 {
-			t.Errorf("the source heard of %d messages left alone, want all", n)
+			t.Errorf("the source was notified of %d abandoned messages, want at least 7", n)
 		}
 	})
 }

@@ -122,7 +122,7 @@ func TestAGroupIsBlockedForAsLongAsItsHeadStaysAway(t *testing.T) {
 		w := h.StartWorker()
 		elapse(30 * time.Minute)
 		if n := len(h.Queue.EntryByID("m-b").ReceiveTimes); n != 1 {
-			t.Errorf("b was received %d times, so that this says nothing", n)
+			t.Errorf("b was received %d times, want once for the test to be meaningful", n)
 		}
 		wantBlocked(t, w, 1, first)
 		w.Stop()
@@ -188,7 +188,7 @@ func TestBlockedGroupsAreBounded(t *testing.T) {
 		w := workertest.StartWorker(t, c)
 		elapse(10 * time.Minute)
 		if h := w.Health(); h.BlockedGroups != 10_000 {
-			t.Errorf("%d groups blocked, want the bound of 10,000", h.BlockedGroups)
+			t.Errorf("%d groups blocked, want the limit of 10,000", h.BlockedGroups)
 		}
 		w.Stop()
 	})

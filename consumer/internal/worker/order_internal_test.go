@@ -28,7 +28,7 @@ func TestLongLineKeepsHeldMessages(t *testing.T) {
 	o.add(again)
 	o.markRequeued(l, all[maxLanePositions], false, 0, time.Time{})
 	if !slices.Contains(l.deliveries(), again) {
-		t.Error("the redelivered message left its lane, so nobody would ever ack it")
+		t.Error("the redelivered message was dropped from its lane, so it would never be acked")
 	}
 }
 
@@ -43,7 +43,7 @@ func TestDeadLetteredFollowerHoldsNoLaterMessageBack(t *testing.T) {
 		follower.settlement.Disposition = disposition
 		w.recordRequeueLocked(follower)
 		if _, _, early := w.laneSet.nextHead(w.laneSet.add(inGroup("later")), time.Now()); early != want {
-			t.Errorf("follower %v: the later message goes back: got %v, want %v", disposition, early, want)
+			t.Errorf("follower %v: later message requeued: got %v, want %v", disposition, early, want)
 		}
 	}
 }
@@ -76,7 +76,7 @@ func TestMessageThatLostItsPlaceIsNotOvertaken(t *testing.T) {
 		o.add(first)
 		o.add(second)
 		if !slices.Equal(l.deliveries(), []*Delivery{first, second}) {
-			t.Errorf("same response: %v: the second message overtakes the first", sameResponse)
+			t.Errorf("same response: %v: the second message overtook the first", sameResponse)
 		}
 	}
 }

@@ -63,11 +63,11 @@ func TestWhatWasGivenOutBehindAHeldHeadDoesNotOvertakeIt(t *testing.T) {
 		elapse(time.Minute)
 		w.Stop()
 		if got := h.IDsInRunOrder(); !slices.Equal(got, []string{"a", "a", "b", "c"}) {
-			t.Errorf("ran %q, want the head again first", got)
+			t.Errorf("ran %q, want the head retried first", got)
 		}
 		for _, id := range []string{"m-b", "m-c"} {
 			if got := h.Queue.EntryByID(id).NackDelays; len(got) != 1 || got[0] < 9*time.Second {
-				t.Errorf("%s went back for %v, want once, for as long as the head is delayed", id, got)
+				t.Errorf("%s was nacked with delays %v, want one nack with the head's remaining delay", id, got)
 			}
 		}
 		h.WantQueueEmpty()
@@ -152,7 +152,7 @@ func TestAHeadThatComesBehindItselfStaysAhead(t *testing.T) {
 		h.Queue.Send(grouped("g", "a", "b", "c")...)
 		h.RunWorkerFor(time.Hour)
 		if got := h.IDsInRunOrder(); !slices.Equal(got, []string{"a", "a", "a", "b", "c"}) {
-			t.Errorf("ran %q, want the order kept", got)
+			t.Errorf("ran %q, want the order preserved", got)
 		}
 		h.WantQueueEmpty()
 	})
@@ -176,7 +176,7 @@ func TestGroupWaitsForAMessageWhoseNackFailed(t *testing.T) {
 				t.Errorf("ran %q, want the head twice, then the others in order", got)
 			}
 			if got := h.Queue.EntryByID(next).NackDelays; len(got) == 0 || got[0] < 30*time.Second {
-				t.Errorf("%s went back for %v, want the visibility of 30 s", next, got)
+				t.Errorf("%s was nacked with delays %v, want at least the 30s visibility timeout", next, got)
 			}
 			h.WantQueueEmpty()
 		})
@@ -196,7 +196,7 @@ func TestWhatComesWhileAGroupGoesBackDoesNotOvertake(t *testing.T) {
 		elapse(time.Minute)
 		w.Stop()
 		if got := h.IDsInRunOrder(); !slices.Equal(got, []string{"a", "a", "b", "c"}) {
-			t.Errorf("ran %q, want the head again first", got)
+			t.Errorf("ran %q, want the head retried first", got)
 		}
 		h.WantQueueEmpty()
 	})
@@ -219,7 +219,7 @@ func TestAnOutageIsNotTheHeadsTime(t *testing.T) {
 		elapse(20 * time.Second)
 		w.Stop()
 		if got := h.IDsInRunOrder(); !slices.Equal(got, []string{"a", "b", "c"}) {
-			t.Errorf("ran %q, want all within 20 s", got)
+			t.Errorf("ran %q, want all within 20s", got)
 		}
 		h.wantNacksOnlyAfterHoldTimes()
 		h.WantQueueEmpty()
@@ -241,16 +241,16 @@ func TestUnknownSkipIsForGroupsOnly(t *testing.T) {
 		elapse(time.Second)
 		w.Stop()
 		if e := h.FirstEvent("m-bad-alone"); e.Disposition != queue.Nacked {
-			t.Errorf("got %+v, want what has no group to wait", e)
+			t.Errorf("got %+v, want the message without a group to be nacked", e)
 		}
 		d := h.WantDeadLetter("m-bad-head", deadletter.OutcomeUnknown)
 		if !strings.Contains(d.Detail, "ask the provider") || d.Identity == "" || d.Attempts != 1 {
-			t.Errorf("dead letter %+v, want what to do, the key and the attempts", d.Settlement)
+			t.Errorf("dead letter %+v, want it to include instructions, the key and the attempt count", d.Settlement)
 		}
 		rec := h.Store.PeekRecord(keyOf("bad-head"))
 		if rec.State != store.StateUnknown ||
 			rec.Attention.Reasons&store.AttentionUnknown == 0 || rec.Attention.At.IsZero() {
-			t.Errorf("record %+v, want it unknown and listed", rec)
+			t.Errorf("record %+v, want it unknown and marked as needing attention", rec)
 		}
 		h.WantRuns("next", 1)
 	})
@@ -368,7 +368,7 @@ func TestResponseOfAnEarlierPollDoesNotOvertakeANack(t *testing.T) {
 		h.Queue.Send(grouped("g", "a", "b")...)
 		h.RunWorkerFor(time.Minute)
 		if got, want := h.IDsInRunOrder(), []string{"a", "a", "b"}; !slices.Equal(got, want) {
-			t.Errorf("got the runs %q, want %q", got, want)
+			t.Errorf("ran %q, want %q", got, want)
 		}
 	})
 }
@@ -407,7 +407,7 @@ func TestJammedGroupGoesToAnotherWorkerInOrder(t *testing.T) {
 		elapse(2 * time.Second)
 		r.RunWorkerFor(time.Second)
 		if got, want := of(r.IDsInRunOrder(), "g"), []string{"g1", "g2", "g3"}; !slices.Equal(got, want) {
-			t.Errorf("got the runs %q, want %q", got, want)
+			t.Errorf("ran %q, want %q", got, want)
 		}
 		if h, e := jammed.Health(), r.FirstEvent("m-g1"); h.BlockedGroups != 0 || !e.Requeued {
 			t.Errorf("got %+v and %+v, want no blocked group, and the head requeued", h, e)
@@ -427,7 +427,7 @@ func TestDelayedMessageLeavesItsCapacityToOthers(t *testing.T) {
 		w := h.StartWorker()
 		defer w.Stop()
 		if elapse(2 * time.Second); w.Health().InFlight != 2 {
-			t.Errorf("got %+v, want both limited messages to wait in the worker", w.Health())
+			t.Errorf("got %+v, want both rate-limited messages to wait in the worker", w.Health())
 		}
 	})
 }

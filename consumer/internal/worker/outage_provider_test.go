@@ -149,7 +149,7 @@ func TestOutageDoesNotHideAStuckWorker(t *testing.T) {
 		defer w.Stop()
 		defer close(stuck)
 		if elapse(10 * time.Minute); w.Health().Live() {
-			t.Error("the worker counts as live, although it cannot even probe")
+			t.Error("the worker is reported as live even though it cannot probe the provider")
 		}
 	})
 }
@@ -247,7 +247,7 @@ func TestPausedWorkerReportsNoOutage(t *testing.T) {
 		// On a shared queue, an outage is reported for a minute after the last hold time expires.
 		elapse(time.Duration(h.ifShared(66, 1)) * time.Second)
 		if w.Health().ProviderErr != nil {
-			t.Error("the worker still reports an outage, although it holds nothing to probe with")
+			t.Error("the worker still reports an outage even though it has no message to probe the provider with")
 		}
 	})
 }
@@ -305,7 +305,7 @@ func TestOneReasonEndingDoesNotEndAnother(t *testing.T) {
 		h.Store.FailAllCalls(nil)
 		elapse(5 * time.Minute)
 		if paid, _ := o.PaidAndFailedCounts(); paid != 0 || w.Health().InFlight != 0 {
-			t.Errorf("got %d payments in a pause, and %+v", paid, w.Health())
+			t.Errorf("got %d payments and health %+v while paused, want no payments or held messages", paid, w.Health())
 		}
 		w.Resume()
 		elapse(time.Second)

@@ -29,17 +29,17 @@ func TestStoreOutageBurnsNothing(t *testing.T) {
 		w := r.StartWorker()
 		elapse(10 * time.Minute)
 		if ids := r.IDsInRunOrder(); len(ids) != 0 {
-			t.Errorf("ran %q while the store was out", ids)
+			t.Errorf("ran %q while the store was down", ids)
 		}
 		if n := r.Queue.CallCount("receive"); n > 3 {
-			t.Errorf("%d calls of Receive during the outage, want it to stop", n)
+			t.Errorf("%d calls to Receive during the outage, want at most 3", n)
 		}
 		r.wantNacksOnlyAfterHoldTimes()
 		if h := w.Health(); h.Ready() || !errors.Is(h.StoreErr, errBroken) || h.Running != 0 {
 			t.Errorf("health %+v, want it not ready, with the cause", h)
 		}
 		if n := r.Store.TotalCalls(); n > 400 {
-			t.Errorf("%d calls to the store in ten minutes, want it probed with a back-off", n)
+			t.Errorf("%d calls to the store in ten minutes, want the probes to back off", n)
 		}
 		r.Store.FailAllCalls(nil)
 		elapse(time.Minute)
@@ -66,10 +66,10 @@ func TestNothingIsReceivedDuringAnOutage(t *testing.T) {
 		r.Queue.Send(message("b", `{"amount":1}`))
 		elapse(time.Minute)
 		if n := len(r.Queue.EntryByID("m-b").ReceiveTimes); n != 0 {
-			t.Errorf("received %d times during the outage, want not at all, not even by the poll that was under way", n)
+			t.Errorf("received %d times during the outage, want 0, even with a poll already in flight", n)
 		}
 		if h := w.Health(); h.InFlight != r.ifShared(0, 1) || h.ReceiveErr != nil {
-			t.Errorf("health %+v, want no new message held, and no fault of the queue", h)
+			t.Errorf("health %+v, want no new message held and no receive error", h)
 		}
 		r.Store.FailAllCalls(nil)
 		elapse(time.Minute)
@@ -96,12 +96,12 @@ func TestOutageDuringCompletion(t *testing.T) {
 		h := w.Health()
 		since := time.Since(h.UnwrittenSince).Minutes()
 		if h.UnwrittenOutcomes != 1 || !errors.Is(h.UnwrittenErr, errBroken) || since < 9.5 || since > 10 {
-			t.Errorf("health %+v, want one outcome that cannot be written for almost ten minutes", h)
+			t.Errorf("health %+v, want one outcome that has been unwritten for almost ten minutes", h)
 		}
 		r.Store.FailAllCalls(nil)
 		elapse(time.Minute)
 		if h := w.Health(); h.UnwrittenOutcomes != 0 || h.UnwrittenErr != nil || !h.UnwrittenSince.IsZero() {
-			t.Errorf("health %+v, want nothing of it once it is written", h)
+			t.Errorf("health %+v, want no unwritten outcomes after the store recovers", h)
 		}
 		w.Stop()
 		r.WantRuns("k", 1)
@@ -168,7 +168,7 @@ func TestUnreadableRecordStopsNothing(t *testing.T) {
 			// The first few deliveries are held too briefly to distinguish an unreadable record from a throttled one.
 			noticed := slices.IndexFunc(e.NackDelays, func(d time.Duration) bool { return d >= time.Minute })
 			if e.Deleted || noticed < 0 || noticed > h.ifShared(12, 0) {
-				t.Errorf("message bad%d: gone %v, requeued for %v, want it kept and requeued",
+				t.Errorf("message bad%d: deleted %v, nack delays %v, want it kept and requeued",
 					i, e.Deleted, e.NackDelays)
 			}
 		}
@@ -210,11 +210,11 @@ func TestStopInAnOutageLeavesNoMessageHidden(t *testing.T) {
 		elapse(5 * time.Minute)
 		h.wantNacksOnlyAfterHoldTimes()
 		if took := w.Stop(); took > 10*time.Second {
-			t.Errorf("the stop took %v", took)
+			t.Errorf("shutdown took %v", took)
 		}
 		for _, id := range []string{"m-a", "m-b"} {
 			if e := h.FirstEvent(id); e.Disposition != queue.Nacked || e.Delay != 0 {
-				t.Errorf("got %+v, want it requeued at once", e)
+				t.Errorf("got %+v, want it requeued immediately", e)
 			}
 		}
 	})
@@ -261,10 +261,10 @@ func TestPanicOfTheStoreAtTheCompletion(t *testing.T) {
 		w := r.StartWorker()
 		elapse(time.Second)
 		if e := r.FirstEvent("m-k"); e.Disposition != queue.Abandoned || !e.Ran || e.Panicked || e.Err == nil {
-			t.Errorf("got %+v, want it run and left", e)
+			t.Errorf("got %+v, want it abandoned after running", e)
 		}
 		if h := w.Health(); h.Running != 0 {
-			t.Errorf("%d handlers count as running", h.Running)
+			t.Errorf("%d handlers are reported as running, want 0", h.Running)
 		}
 		w.Stop()
 	})
@@ -304,17 +304,17 @@ func TestWritesAloneFailingIsOneFault(t *testing.T) {
 		for range 318 { // until ten minutes have passed
 			elapse(1700 * time.Millisecond)
 			if h := w.Health(); h.Ready() || h.StoreErr == nil {
-				t.Fatalf("ready %v, store error %v, while nothing can be written", h.Ready(), h.StoreErr)
+				t.Fatalf("got ready %v and store error %v while writes fail, want an outage", h.Ready(), h.StoreErr)
 			}
 		}
 		r.wantNacksOnlyAfterHoldTimes()
 		if calls := r.Store.TotalCalls(); calls > 8000 {
-			t.Errorf("got %d calls to the store, want a back-off", calls)
+			t.Errorf("got %d calls to the store, want the worker to back off", calls)
 		}
 		r.Store.FailAllCalls(nil)
 		elapse(2 * time.Minute)
 		if h := w.Health(); !h.Ready() {
-			t.Errorf("not ready after the fault: %+v", h)
+			t.Errorf("not ready after the outage: %+v", h)
 		}
 		w.Stop()
 		r.WantQueueEmpty()
@@ -322,7 +322,7 @@ func TestWritesAloneFailingIsOneFault(t *testing.T) {
 			// The outage may be logged twice: when it is first detected, and again when the worker finds that writes
 			// still fail after a successful ping.
 			if n := strings.Count(log.String(), text); n < 1 || n > 2 {
-				t.Errorf("%q is said %d times, want once or twice", text, n)
+				t.Errorf("%q was logged %d times, want once or twice", text, n)
 			}
 		}
 	})

@@ -23,26 +23,26 @@ func TestPause(t *testing.T) {
 		h := w.Health()
 		if h.InFlight != 2 || h.Running != 2 ||
 			!h.PausedSince.Equal(time.Now().Add(-time.Second)) || !h.Ready() || !h.Live() {
-			t.Errorf("health %+v, want the two that run and no others, paused for a second, and nothing wrong", h)
+			t.Errorf("health %+v, want a healthy worker that was paused 1s ago and holds only 2 running messages", h)
 		}
 		if n, waited := r.Queue.CallCount("nack"), r.ifShared(0, 10); n != waited {
-			t.Errorf("%d messages went back, want the %d that waited", n, waited)
+			t.Errorf("%d messages were nacked, want the %d that were waiting", n, waited)
 		}
 		asked := r.Queue.CallCount("receive")
 		elapse(time.Hour)
 		if n := len(r.IDsInRunOrder()); n != 2 || r.Queue.CallCount("receive") != asked {
 			t.Errorf(
-				"%d handlers were started, and the queue was asked %d times in the pause; "+
-					"want the two of before, and no call", n, r.Queue.CallCount("receive")-asked)
+				"%d handlers were started in total, and Receive was called %d times while paused; "+
+					"want 2 handlers and no calls", n, r.Queue.CallCount("receive")-asked)
 		}
 		if h := w.Health(); h.InFlight != 0 || !h.Ready() || !h.Live() {
-			t.Errorf("health %+v, want nothing held and nothing wrong", h)
+			t.Errorf("health %+v, want a healthy worker with no held messages", h)
 		}
 		w.Resume()
 		w.Resume()
 		elapse(10 * time.Minute)
 		if h := w.Health(); !h.PausedSince.IsZero() {
-			t.Errorf("paused since %v after it was resumed", h.PausedSince)
+			t.Errorf("PausedSince is %v after Resume, want zero", h.PausedSince)
 		}
 		w.Stop()
 		r.WantQueueEmpty()
@@ -59,19 +59,19 @@ func TestPausedBeforeRun(t *testing.T) {
 		c.Resume()
 		c.Pause()
 		if h := c.Health(); h.Ready() || !h.Live() || h.PausedSince.IsZero() {
-			t.Errorf("health %+v before the start, want it paused, not ready, and nothing for a restart to fix", h)
+			t.Errorf("health %+v before Run, want the worker paused and live but not ready", h)
 		}
 		w := workertest.StartWorker(t, c)
 		elapse(time.Hour)
 		if n := r.Queue.CallCount("receive"); n != 0 {
-			t.Errorf("the queue was asked %d times, want not at all", n)
+			t.Errorf("Receive was called %d times, want 0", n)
 		}
 		w.Resume()
 		elapse(time.Second)
 		r.WantRuns("k", 1)
 		w.Pause()
 		if took := w.Stop(); took != 0 {
-			t.Errorf("the stop of a paused worker took %v", took)
+			t.Errorf("shutting down a paused worker took %v", took)
 		}
 		r.WantQueueEmpty()
 	})
@@ -87,7 +87,7 @@ func TestPauseInAnOutage(t *testing.T) {
 		w.Pause()
 		elapse(time.Second)
 		if h := w.Health(); h.InFlight != 0 || h.Ready() || !h.Live() {
-			t.Errorf("health %+v, want nothing held, and the store's fault", h)
+			t.Errorf("health %+v, want the worker live but not ready, with no held messages", h)
 		}
 		w.Resume()
 		r.Store.FailAllCalls(nil)
@@ -148,7 +148,7 @@ func TestLateResponseDoesNotOvertakeInAPause(t *testing.T) {
 		elapse(20 * time.Millisecond)
 		w.Resume()
 		if h := w.Health(); !h.Live() {
-			t.Errorf("stalled at the end of a pause: %v", h.Stalled)
+			t.Errorf("stalled after resuming: %v", h.Stalled)
 		}
 		elapse(time.Minute)
 		w.Stop()
@@ -185,7 +185,7 @@ func TestNothingOvertakesWhatIsStillOnItsWayBack(t *testing.T) {
 			t.Errorf("ran %q, want %q", got, want)
 		}
 		if got := h.Queue.EntryByID("m-c").NackDelays; len(got) != 0 {
-			t.Errorf("c went back %d times, want it to wait in its place", len(got))
+			t.Errorf("c was nacked %d times, want it to wait in its lane", len(got))
 		}
 		h.WantQueueEmpty()
 	})

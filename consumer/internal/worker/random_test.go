@@ -23,7 +23,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-var seeds = flag.Uint64("seeds", 6, "how many storms")
+var seeds = flag.Uint64("seeds", 6, "number of random seeds to run the chaos test with")
 
 // The invariants must hold however the goroutines are interleaved. synctest also fails the test if a goroutine leaks.
 func TestInvariantsHoldWhenEverythingFailsAtOnce(t *testing.T) {
@@ -106,7 +106,7 @@ func (c *chaosTest) blow() {
 		}
 		c.linger("weather", 2*time.Minute)
 		if h := p.Health(); h.Stalled != nil || h.Parked > h.InFlight || h.InFlight > 3*p.Config().Workers+10+2000 {
-			c.t.Errorf("in the chaos test: %+v", h)
+			c.t.Errorf("the worker is stalled or holds too many messages: %+v", h)
 		}
 		if p.Resume(); c.chance("restart", 10) {
 			p.stop()
@@ -133,7 +133,7 @@ func (c *chaosTest) wantRecovery(p *process) {
 		c.t.Errorf("after the chaos test, %d messages are left: %+v", left, h)
 	}
 	if n := c.unsettled.Load(); n != 0 {
-		c.t.Errorf("%d tasks have not heard of their end", n)
+		c.t.Errorf("OnSettled was never called for %d tasks", n)
 	}
 	c.send(40, "slow", 0)
 	<-time.After(time.Minute)
@@ -217,7 +217,7 @@ func (tk *task) OnSettled(context.Context, queue.Settlement, error) {
 
 func (tk *task) wantUnsettled() {
 	if tk.settled {
-		tk.s.t.Errorf("the task of %s is called after its end", tk.Key)
+		tk.s.t.Errorf("the task for %s was called after it was settled", tk.Key)
 	}
 }
 
@@ -248,7 +248,7 @@ func (tk *task) Run() (how queue.Settlement) {
 func (tk *task) handle(ctx context.Context) {
 	lane := cmp.Or(tk.Message.Group, tk.Key)
 	if _, busy := tk.p.running.LoadOrStore(lane, true); busy {
-		tk.s.t.Errorf("two handlers run in lane %s", lane)
+		tk.s.t.Errorf("two handlers are running in lane %s", lane)
 	}
 	defer tk.p.running.Delete(lane)
 	tk.checkStart()
@@ -263,16 +263,16 @@ func (tk *task) handle(ctx context.Context) {
 func (tk *task) checkStart() {
 	s := tk.s
 	if h := tk.p.Health(); h.Running-h.LeakedHandlers > tk.p.Config().Workers {
-		s.t.Errorf("too many handlers run: %+v", h)
+		s.t.Errorf("too many handlers are running: %+v", h)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, hidden := entryOf(tk.Message); !hidden {
-		s.t.Errorf("%s starts although it is no longer hidden", tk.Key)
+		s.t.Errorf("%s started even though it is no longer hidden", tk.Key)
 	}
 	first := slices.IndexFunc(s.entries, func(e *entry) bool { return e.Group == tk.e.Group && !e.done })
 	if tk.e.Group != "" && !tk.e.done && s.entries[first] != tk.e {
-		s.t.Errorf("%s overtakes %s", tk.Key, s.entries[first].ID)
+		s.t.Errorf("%s overtook %s", tk.Key, s.entries[first].ID)
 	}
 }
 
@@ -369,7 +369,7 @@ func (c *chaosTest) Settle(_ context.Context, m *queue.Message, d queue.Settleme
 	return false, c.call("settle", m, func(e *entry) {
 		e.gone = d.Disposition == queue.Acked || d.Disposition == queue.DeadLettered
 		if e.gone && !e.done {
-			c.t.Errorf("%s is removed, but no task has finished it", m.ID)
+			c.t.Errorf("%s was deleted before any task finished it", m.ID)
 		}
 		if d.Disposition == queue.Nacked {
 			e.visibleAt = time.Now().Add(min(d.Delay, 2*time.Minute)) // The cap keeps the test short.

@@ -47,14 +47,14 @@ func TestReceiveThatFailsAtOnce(t *testing.T) {
 				w := r.StartWorker()
 				elapse(30 * time.Second)
 				if n := r.Queue.CallCount("receive"); n < 4 || n > 15 {
-					t.Errorf("%d calls in 30s, want a back-off", n)
+					t.Errorf("%d calls in 30s, want the worker to back off", n)
 				}
 				if n := strings.Count(log.String(), "\n"); n > 20 {
-					t.Errorf("%d lines in the log, want it bounded", n)
+					t.Errorf("%d lines in the log, want at most 20", n)
 				}
 				needs := strings.Contains(log.String(), "needs_attention=true")
 				if needs != errors.Is(c.err, queue.ErrMisconfigured) {
-					t.Errorf("the log says needs_attention=%v", needs)
+					t.Errorf("the log has needs_attention=%v, want the opposite", needs)
 				}
 				if h := w.Health(); h.Ready() || !errors.Is(h.ReceiveErr, c.err) {
 					t.Errorf("health %+v, want it not ready, with the cause", h)
@@ -63,7 +63,7 @@ func TestReceiveThatFailsAtOnce(t *testing.T) {
 				r.Queue.Send(message("k", `{"amount":1}`))
 				elapse(31 * time.Second)
 				if h := w.Health(); !h.Ready() {
-					t.Errorf("health %+v, want it ready within the cap of the back-off", h)
+					t.Errorf("health %+v, want it ready within the maximum backoff delay", h)
 				}
 				w.Stop()
 				r.WantRuns("k", 1)
@@ -108,7 +108,7 @@ func TestHealthOnAnEmptyQueue(t *testing.T) {
 		w := r.StartWorker()
 		elapse(time.Second)
 		if h := w.Health(); !h.Ready() {
-			t.Errorf("health %+v, want a new worker on an empty queue ready", h)
+			t.Errorf("health %+v, want a new worker on an empty queue to be ready", h)
 		}
 		elapse(time.Minute)
 		if h := w.Health(); h.Ready() {
@@ -116,11 +116,11 @@ func TestHealthOnAnEmptyQueue(t *testing.T) {
 		}
 		elapse(35 * time.Second)
 		if h := w.Health(); !h.Ready() {
-			t.Errorf("health %+v, want it ready again although nothing came", h)
+			t.Errorf("health %+v, want it ready again even though no message arrived", h)
 		}
 		w.Stop()
 		if h := w.Health(); h.Ready() {
-			t.Errorf("health %+v, want a stopped worker not ready", h)
+			t.Errorf("health %+v, want a stopped worker not to be ready", h)
 		}
 	})
 }
@@ -155,7 +155,7 @@ func TestHealthOfAPoller(t *testing.T) {
 		}
 		last = time.Now()
 		if h := w.Health(); !h.Ready() || !h.LastReceive.Equal(last) {
-			t.Errorf("health %+v, want it ready since %v", h, last)
+			t.Errorf("health %+v, want it ready with LastReceive %v", h, last)
 		}
 		w.Stop()
 	})
@@ -180,7 +180,7 @@ func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 		r.WantRuns("k", 1)
 		rec := r.Store.PeekRecord(keyOf("k"))
 		if rec.State != store.StateCompleted || rec.Retry.Attempt != 1 {
-			t.Errorf("record %s at attempt %d, want it completed in the first", rec.State, rec.Retry.Attempt)
+			t.Errorf("record %s at attempt %d, want it completed on the first attempt", rec.State, rec.Retry.Attempt)
 		}
 		es := r.EventsFor("m-k")
 		if len(es) != 2 || !errors.Is(es[0].Err, errBroken) || !es[1].Skipped {
@@ -215,13 +215,13 @@ func TestWhatIsHeldIsBounded(t *testing.T) {
 		w.Stop()
 		most := r.ifShared(16+20, 26) // On a shared queue, up to 20 pending acks do not count against capacity.
 		if r.Queue.MaxInFlight > most || r.MaxConcurrent != 16 {
-			t.Errorf("%d held and %d running at most, want %d and 16", r.Queue.MaxInFlight, r.MaxConcurrent, most)
+			t.Errorf("peaked at %d held and %d running, want %d and 16", r.Queue.MaxInFlight, r.MaxConcurrent, most)
 		}
 		if n := len(r.IDsInRunOrder()); n < 9*16 {
-			t.Errorf("%d handlers in ten seconds, want 16 a second", n)
+			t.Errorf("%d handlers ran in ten seconds, want 16 per second", n)
 		}
 		if grown := int64(after.HeapAlloc) - int64(before.HeapAlloc); grown > 32<<20 {
-			t.Errorf("the heap grew by %d bytes, want it flat", grown)
+			t.Errorf("the heap grew by %d bytes, want at most 32 MiB", grown)
 		}
 	})
 }
@@ -251,7 +251,7 @@ func TestCarelessSource(t *testing.T) {
 		w := h.StartWorker()
 		elapse(30 * time.Second)
 		if n := src.calls.Load(); n > 15 {
-			t.Errorf("%d calls in 30s of a source that returns nothing, want no spin", n)
+			t.Errorf("%d calls in 30s to a source that returns empty batches, want the worker to back off", n)
 		}
 		src.empty.Store(false)
 		h.SendMany("k", 300)
@@ -272,7 +272,7 @@ func TestBusyWorkerReceivesInBatches(t *testing.T) {
 		h.RunWorkerFor(20 * time.Second)
 		done := len(h.IDsInRunOrder())
 		if done < 1000 {
-			t.Errorf("%d handlers in 20s, want every worker busy", done)
+			t.Errorf("%d handlers ran in 20s, want at least 1000", done)
 		}
 		if n := h.Queue.CallCount("receive"); n > done/4 {
 			t.Errorf("%d calls for %d messages, want batches", n, done)
@@ -327,7 +327,7 @@ func TestSourceThatPanics(t *testing.T) {
 				h.WantRuns("k", 1)
 				h.WantRuns("again", 2)
 				if left, dead := h.Queue.UnsettledCount(), h.Queue.DeadLetters(); left != 0 || len(dead) != 1 {
-					t.Errorf("%d messages left, %d dead letters, want none and that without a key", left, len(dead))
+					t.Errorf("%d messages left, %d dead letters, want 0 and 1", left, len(dead))
 				}
 			})
 		})
@@ -349,7 +349,7 @@ func TestSourceThatHandsOutNothing(t *testing.T) {
 		h.Queue.Send(message("k", `{"amount":1}`))
 		h.RunWorkerFor(time.Minute)
 		if !strings.Contains(log.String(), "a nil message") {
-			t.Errorf("the log says %q, want that a message was nil", log.String())
+			t.Errorf("got log %q, want it to mention a nil message", log.String())
 		}
 		h.WantRuns("k", 1)
 		h.WantQueueEmpty()

@@ -51,7 +51,7 @@ func TestStopKeepsTheRestOfARetryAfter(t *testing.T) {
 		h.SendMany("k", 1)
 		h.RunWorkerFor(time.Minute)
 		if got := log.all(t)[0]; got.Delay != 9*time.Minute || !got.KeepOrder {
-			t.Errorf("got %+v, want nine minutes and its order kept", got)
+			t.Errorf("got %+v, want a delay of nine minutes and KeepOrder set", got)
 		}
 	})
 }
@@ -67,7 +67,7 @@ func TestStopDelaysAnInterruptedMessageThatHasNoReceiveToSpare(t *testing.T) {
 			h.redeliver()
 			h.RunWorkerFor(time.Second)
 			if got := log.all(t)[0].Delay; (got > 0) != wantsDelay {
-				t.Errorf("second of %d receives: got a delay of %v", limit, got)
+				t.Errorf("receive 2 of %d: unexpected nack delay %v", limit, got)
 			}
 		})
 	}
@@ -85,7 +85,7 @@ func TestOverflowKeepsItsOrderAndReturnsSoonIfThatIsFree(t *testing.T) {
 		elapse(2 * time.Minute)
 		for _, d := range log.all(t) {
 			if !d.KeepOrder || d.Delay > 17*time.Second {
-				t.Fatalf("got %+v, want about 15 s and its order kept", d)
+				t.Fatalf("got %+v, want a delay of about 15s and KeepOrder set", d)
 			}
 		}
 	})
@@ -113,7 +113,7 @@ func TestProviderErrLastsWhileAnyTenantIsUnavailable(t *testing.T) {
 		}{{5 * time.Second, false}, {time.Minute, true}, {5 * time.Minute, true}, {5 * time.Minute, false}} {
 			elapse(c.after)
 			if err := w.Health().ProviderErr; (err != nil) != c.unavailable {
-				t.Errorf("%v before the last tenant is back: got %v", time.Until(back), err)
+				t.Errorf("%v before the last tenant recovers: unexpected ProviderErr %v", time.Until(back), err)
 			}
 		}
 	})
@@ -159,7 +159,7 @@ func TestStopAfterALongOutageHidesNoGroupForLong(t *testing.T) {
 			h.RunWorkerFor(lasts)
 			for _, d := range log.all(t) {
 				if d.Delay > time.Minute {
-					t.Errorf("head runs: %t; a message is hidden for %v", headRuns, d.Delay)
+					t.Errorf("headRuns=%t: a message is hidden for %v, want at most a minute", headRuns, d.Delay)
 				}
 			}
 		})

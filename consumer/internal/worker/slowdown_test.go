@@ -52,7 +52,7 @@ func TestSlowedWorkerSaysSoAndStaysLive(t *testing.T) {
 			}
 			if strings.Count(log.String(), `ERROR msg="most outcomes are unknown`) != 1 ||
 				strings.Count(log.String(), `INFO msg="the operation is no longer throttled`) != ends {
-				t.Fatalf("want one start and %d ends of a slowdown in the log:\n%s", ends, log.String())
+				t.Fatalf("want the log to show throttling starting once and ending %d times:\n%s", ends, log.String())
 			}
 		}
 		r.loseResponses(12 * time.Minute)
