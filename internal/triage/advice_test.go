@@ -61,7 +61,7 @@ func TestAdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
 	})
 }
 
-// An operator who is told only how to drop messages may drop some that would still have left.
+// If the advice explained only how to drop unsent messages, an operator might drop some that could still be delivered.
 func TestAdviceForUnsentMessagesSaysToFixTheirDestination(t *testing.T) {
 	t.Parallel()
 	d, rec := newClient(nil)
@@ -71,7 +71,8 @@ func TestAdviceForUnsentMessagesSaysToFixTheirDestination(t *testing.T) {
 	}
 }
 
-// It tries every order of three events, and looks at each record at once and hours later.
+// This test applies every sequence of three events to a record, and checks the advice both immediately and five hours
+// later.
 func TestEveryChoiceIsAllowedAndOfferedOnce(t *testing.T) {
 	basetest.SkipIfShort(t)
 	withBacklog(t, func(t *testing.T, b backlog) {
@@ -97,7 +98,8 @@ func TestEveryChoiceIsAllowedAndOfferedOnce(t *testing.T) {
 	})
 }
 
-// eventsOf returns what can happen to a record. An event that the rules reject changes nothing.
+// eventsOf returns a function for each event that can happen to a record. An event that the state machine rejects
+// leaves the record unchanged.
 func eventsOf(b backlog) []func(id string) {
 	b.AuditSink = sink(func(context.Context, audit.Entry) error { return nil })
 	events := []func(string){b.importAsDone, b.pay}
@@ -122,7 +124,8 @@ func eventsOf(b backlog) []func(id string) {
 	return events
 }
 
-// checkChoices compares each suggestion with its preview, and returns the actions.
+// checkChoices checks that each action suggested for rec is allowed, appears only once and matches its preview. It
+// returns the suggested actions.
 func checkChoices(t *testing.T, c *triage.Client, rec store.Record) (verbs []triage.Action) {
 	t.Helper()
 	advice := c.Advise(rec)
@@ -241,7 +244,7 @@ func TestAdviceOnAnEndedOperationSaysThatItMayBePaidElsewhere(t *testing.T) {
 	}
 }
 
-// An operator can change an imported record. The advice must follow the record.
+// An operator can modify a record after it is imported, so the advice must reflect the record's current contents.
 func TestAdviceOnACompletedRecordWithoutARequestSaysWhatItHolds(t *testing.T) {
 	t.Parallel()
 	d, _ := newClient(nil)

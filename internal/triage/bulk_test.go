@@ -23,7 +23,7 @@ var (
 	resolveAll   = triage.Decision{Action: triage.ActionResolve, By: ann}
 )
 
-// listOf makes a list after an hour, when every lease has ended.
+// listOf waits an hour for all leases to expire, then returns a key list stamped with the current time.
 func listOf(state dedupe.State, ids ...string) triage.BulkKeyList {
 	time.Sleep(time.Hour)
 	list := triage.BulkKeyList{State: state, AsOf: time.Now(), Step: "pay"}
@@ -37,7 +37,8 @@ func (b backlog) preview(list triage.BulkKeyList, dec triage.Decision) triage.Bu
 	return must(b.PlanBulk(b.t.Context(), list, dec, triage.RateAndProgressOptions{}))
 }
 
-// wantSkipped applies a list of one key, and checks that neither its record nor the audit trail changes.
+// wantSkipped applies dec to a single-key list and checks that the key is skipped for the given reason, leaving its
+// record and the audit trail unchanged.
 func (b backlog) wantSkipped(list triage.BulkKeyList, dec triage.Decision, why string) {
 	b.t.Helper()
 	before := b.load(list.Keys[0].ID)
@@ -84,7 +85,7 @@ func TestBulkDecidesAndAuditsEachListedKeyOnce(t *testing.T) {
 				list := listOf(c.state, "b", "a", "b")
 				plan := b.preview(list, c.dec)
 				want := 1
-				if name == "retry unknown" { // A second warning has the time of the latest attempt.
+				if name == "retry unknown" { // A second warning gives the time of the latest attempt.
 					want = 2
 				}
 				if len(plan.Warnings) != want || !strings.Contains(plan.Warnings[0], c.warning) {
@@ -154,7 +155,8 @@ func TestBulkSkipsARecordThatNeedsAnOperatorOfItsOwn(t *testing.T) {
 	}
 }
 
-// The record is back in the list's state, but the list says nothing about its second attempt.
+// After the retry, the record is again in the state that the list specifies. The list predates that attempt, however,
+// so it must not authorize another retry.
 func TestASecondRunOfAListRetriesNothingThatHasRunSince(t *testing.T) {
 	for state, run := range map[dedupe.State]func(backlog, string){
 		dedupe.StateFailed: declineOne, dedupe.StateUnknown: backlog.timeOut,
@@ -229,7 +231,7 @@ func TestAFaultyListOrDecisionChangesNothing(t *testing.T) {
 			list, dec = listOf(dedupe.StateFailed, "x"), retryAll
 			c.spoil()
 			plan, planErr := b.PlanBulk(t.Context(), list, dec, triage.RateAndProgressOptions{})
-			// A careless caller ignores the first error.
+			// Simulate a caller that ignores the error from PlanBulk.
 			_, err := b.DecideBulk(t.Context(), plan, triage.RateAndProgressOptions{})
 			if err := cmp.Or(planErr, err); !errors.Is(err, c.want) || b.load("x").State != store.StateFailed {
 				t.Errorf("%s: got %v and a record that is %s, want %v", name, err, b.load("x").State, c.want)

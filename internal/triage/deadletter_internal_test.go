@@ -8,7 +8,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// AWS's own redrive leaves the worker's identity on the message. It may then run under its new id, and SQS may move it.
+// SQS's built-in redrive gives a message a new ID without updating the identity attribute that the worker attached. The
+// message may then run under the new ID and be dead-lettered again by SQS, so our redrive must preserve both IDs.
 func TestRedriveKeepsAnIDThatTheIdentityLacks(t *testing.T) {
 	t.Parallel()
 	old := dlqmeta.RecordIdentity{Operation: "refund", ID: "first", MessageIDs: []string{"first"}}

@@ -1,7 +1,7 @@
 package triage
 
-// ErrReadOnly lets the tests name this error.
+// ErrReadOnly exports errReadOnly for tests.
 var ErrReadOnly = errReadOnly
 
-// DescribeRedrivePrecondition lets the tests ask about a record that they have changed by hand.
+// DescribeRedrivePrecondition is exported so that tests can call it on records that they have modified directly.
 var DescribeRedrivePrecondition = describeRedrivePrecondition

@@ -170,7 +170,8 @@ func importFailed(ctx context.Context, d *triage.Client, keys ...dedupe.Key) tri
 		triage.RateAndProgressOptions{}))
 }
 
-// After a mismatch, a client is told to use a new key. That would pay a completed operation again.
+// A duplicate request must not be reported as a payload mismatch. That error tells the client to use a new key, which
+// would pay for a completed operation a second time.
 func TestARetryThatWasTakenBackLeavesADuplicateItsResult(t *testing.T) {
 	t.Parallel()
 	lost := lostKeys(1)[0]
@@ -198,7 +199,8 @@ func TestARetryThatWasTakenBackLeavesADuplicateItsResult(t *testing.T) {
 	}
 }
 
-// A duplicate would say that the work is committed. A shared name would advise a rename, which frees every key.
+// The producer must get ErrTerminated. ErrDuplicate would imply that the work was committed, and the error for a shared
+// operation name would recommend renaming the operation, which lets every key run again.
 func TestAProducerGetsAnImportedFailure(t *testing.T) {
 	t.Parallel()
 	d, _ := newClient(nil)
@@ -215,7 +217,8 @@ func TestAProducerGetsAnImportedFailure(t *testing.T) {
 	}
 }
 
-// A failed record invites a new order, so the operator must still terminate it.
+// An existing failed record is reported as unresolved. It tells the caller that placing a new order is safe, so the
+// operator must still terminate it.
 func TestAFailedImportTerminatesNewKeysAndReportsFailedRecords(t *testing.T) {
 	t.Parallel()
 	d, _ := newClient(dedupe.Permanent(errDown))

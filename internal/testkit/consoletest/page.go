@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A BrowserPage is what a browser without JavaScript shows.
-// Its methods return the next page, and leave this one as it is.
+// A BrowserPage is a page loaded in a simulated browser without JavaScript. Methods that navigate return the new page
+// and leave the receiver unchanged.
 type BrowserPage struct {
 	Status int
 	Body   string
@@ -30,22 +30,23 @@ type BrowserPage struct {
 	user console.User
 }
 
-// NewTab returns an empty tab for a site. It uses no socket, so it works in fake time.
+// NewTab returns a blank browser tab that sends its requests to site. It calls the handler directly rather than over a
+// socket, so it works with a fake clock.
 func NewTab(t testing.TB, site http.Handler) BrowserPage {
 	return BrowserPage{URL: &url.URL{Scheme: "http", Host: "localhost", Path: "/"}, t: t, site: site}
 }
 
-// NewTab returns an empty tab of a user.
+// NewTab returns a blank browser tab that is signed in to the console with the given user name and permissions.
 func (w *Harness) NewTab(name string, permissions console.Permissions) BrowserPage {
 	p := NewTab(w.t, w.Console)
 	p.user = console.User{Name: name, Permissions: permissions}
 	return p
 }
 
-// OpenPage opens a page as ann, who has all permissions.
+// OpenPage opens a page as the user "ann", who has all permissions.
 func (w *Harness) OpenPage(ref string) BrowserPage { return w.NewTab("ann", AllPermissions).Get(ref) }
 
-// AsUser sends the next requests under another name.
+// AsUser returns a copy of the page that sends its requests as the named user, with the same permissions.
 func (p BrowserPage) AsUser(name string) BrowserPage {
 	p.user.Name = name
 	return p
@@ -54,7 +55,8 @@ func (p BrowserPage) AsUser(name string) BrowserPage {
 // Get opens a URL relative to the page.
 func (p BrowserPage) Get(ref string) BrowserPage { return p.SendRequest(http.MethodGet, ref, nil) }
 
-// SendRequest sends a request, follows redirects, and checks that each link and form of the page has a route.
+// SendRequest sends a request, follows redirects, and checks that every link and form on the resulting page points to a
+// registered route.
 func (p BrowserPage) SendRequest(method, ref string, form url.Values, changes ...func(*http.Request)) BrowserPage {
 	target, err := p.URL.Parse(ref)
 	basetest.Must(p.t, err)
@@ -71,7 +73,7 @@ func (p BrowserPage) SendRequest(method, ref string, form url.Values, changes ..
 	p.URL = target
 	p.Status = w.Code
 	p.Header = w.Header()
-	p.Body = strings.ReplaceAll(w.Body.String(), "<wbr>", "") // It only lets a key wrap.
+	p.Body = strings.ReplaceAll(w.Body.String(), "<wbr>", "") // These tags only allow long keys to wrap.
 	if location := p.Header.Get("Location"); location != "" {
 		return p.Get(location)
 	}
@@ -103,7 +105,7 @@ func findByLabel(kind *regexp.Regexp, body, text string) string {
 	return ""
 }
 
-// Click follows the link with this text.
+// Click follows the link with the given text.
 func (p BrowserPage) Click(text string) BrowserPage {
 	p.t.Helper()
 	link := findByLabel(links, p.Body, text)
@@ -113,7 +115,8 @@ func (p BrowserPage) Click(text string) BrowserPage {
 	return p.Get(htmlAttribute(link, "href"))
 }
 
-// Submit posts the form of the button with this text, with all its boxes ticked. Fields have the form "name=value".
+// Submit clicks the button with the given text, posting its form with every checkbox checked. Each of the fields sets a
+// form value and is written as "name=value".
 func (p BrowserPage) Submit(text string, fields ...string) BrowserPage {
 	p.t.Helper()
 	for _, form := range forms.FindAllString(p.Body, -1) {
@@ -136,7 +139,7 @@ func (p BrowserPage) Submit(text string, fields ...string) BrowserPage {
 	return p
 }
 
-// WantText is [BrowserPage.WantHTML] for the text without its markup. It also checks that the status is 200.
+// WantText is like [BrowserPage.WantHTML], but strips the HTML tags first. It also checks that the status is 200.
 func (p BrowserPage) WantText(texts ...string) {
 	p.t.Helper()
 	basetest.WantEqual(p.t, "status of "+p.URL.String(), p.Status, http.StatusOK)
@@ -144,7 +147,7 @@ func (p BrowserPage) WantText(texts ...string) {
 	p.WantHTML(texts...)
 }
 
-// WantHTML checks that the page has these texts, in this order.
+// WantHTML checks that the page's HTML contains the given strings in order.
 func (p BrowserPage) WantHTML(texts ...string) BrowserPage {
 	p.t.Helper()
 	rest := html.UnescapeString(p.Body)
@@ -157,7 +160,7 @@ func (p BrowserPage) WantHTML(texts ...string) BrowserPage {
 	return p
 }
 
-// WantAbsent checks that the page does not have this text.
+// WantAbsent checks that the page does not contain the given text.
 func (p BrowserPage) WantAbsent(text string) BrowserPage {
 	p.t.Helper()
 	if strings.Contains(html.UnescapeString(p.Body), text) {
@@ -168,9 +171,8 @@ func (p BrowserPage) WantAbsent(text string) BrowserPage {
 
 var references = regexp.MustCompile(`(?:href|src|action)="([^"]*)"`)
 
-// RunSmokeTest resolves a refund and redrives a dead letter without JavaScript.
-// mount puts the console under the prefix.
-// Every reference on the way must stay under that prefix.
+// RunSmokeTest uses the console without JavaScript to resolve a refund and redrive a dead letter. The mount function
+// must serve the console under prefix. The test fails if a page refers to a URL outside that prefix.
 func RunSmokeTest(t *testing.T, prefix string, mount func(http.Handler) http.Handler) {
 	synctest.Test(t, func(t *testing.T) {
 		w := New(t)

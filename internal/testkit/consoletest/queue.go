@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// bodyPrefix stands for personal data, which a page shows only on request.
+// bodyPrefix simulates personal data in a message body, which the console must show only on request.
 const bodyPrefix = "IBAN-DE89 "
 
 // A FakeDeadLetterQueue holds dead letters in memory.
@@ -32,7 +32,8 @@ func newQueue(store store.Store) *FakeDeadLetterQueue {
 	return &FakeDeadLetterQueue{dead: memqueue.New(memqueue.Config{VisibilityTimeout: time.Hour}), store: store}
 }
 
-// AddDeadLetters adds a dead letter for each key, as a worker would write it now.
+// AddDeadLetters adds a dead letter for each ID. Like a worker, it tags each one with the identity of the operation's
+// current record.
 func (q *FakeDeadLetterQueue) AddDeadLetters(ids ...string) {
 	for _, id := range ids {
 		key := dedupe.Key{Operation: "refund", ID: id}
@@ -42,7 +43,7 @@ func (q *FakeDeadLetterQueue) AddDeadLetters(ids ...string) {
 	}
 }
 
-// AddMessage adds any message as a dead letter.
+// AddMessage adds an arbitrary message to the dead-letter queue.
 func (q *FakeDeadLetterQueue) AddMessage(m memqueue.Message) { q.dead.Send(m) }
 
 // Depth implements [admin.Queue].

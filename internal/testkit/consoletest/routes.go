@@ -11,7 +11,8 @@ import (
 
 type route struct{ method, path string }
 
-// checkRoutes fails the test if a link or a form on the page has no route. request is the one that loaded the page.
+// checkRoutes fails the test if a link or form on the page does not match a registered route. Its argument is the
+// request that loaded the page.
 //
 // It probes with OPTIONS, which runs no handler: the router responds with the methods that the path allows.
 func (p BrowserPage) checkRoutes(request *http.Request) {

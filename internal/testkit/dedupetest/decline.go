@@ -7,11 +7,11 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// DeclineReason is the provider's reason in [HandlerSucceedingDespiteDecline].
+// DeclineReason is the reason the provider gives for declining the payment in [HandlerSucceedingDespiteDecline].
 const DeclineReason = "the card is closed"
 
-// HandlerSucceedingDespiteDecline is a handler whose provider call, the step "pay", is declined, and which succeeds all
-// the same. It gives tests an operation that is completed although nothing was paid.
+// HandlerSucceedingDespiteDecline is a handler that returns success even though the provider declines its "pay" step.
+// Tests use it to create a completed operation for which nothing was paid.
 func HandlerSucceedingDespiteDecline(ctx context.Context, op *dedupe.Operation) (string, error) {
 	_, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
 		return "", dedupe.Permanent(errors.New(DeclineReason))

@@ -11,8 +11,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A RecordingSender stands in for the broker that gets a handler's outbox messages, and keeps them in Sent. The next
-// calls return the errors in NextErrs but still record their batch, as if the broker's response were lost.
+// A RecordingSender is a fake outbox sender that records every batch in Sent. If NextErrs is not empty, Send pops and
+// returns its first error but still records the batch, as if the broker's response had been lost.
 type RecordingSender struct {
 	mu       sync.Mutex
 	Sent     []store.OutboxBatch
@@ -32,7 +32,7 @@ func (s *RecordingSender) Send(_ context.Context, d store.OutboxBatch) error {
 	return nil
 }
 
-// DedupeConfig returns a config that sends through s.
+// DedupeConfig returns a config that uses s as its outbox sender.
 func (s *RecordingSender) DedupeConfig() dedupe.Config {
 	return dedupe.Config{Sender: outbox.SendFunc(s.Send)}
 }
@@ -52,7 +52,7 @@ func OutboxSendingHandler(t *testing.T, to ...string) func(*dedupe.Operation) {
 	}
 }
 
-// NewEncryptingClient returns a client that encrypts with [XORCodec], and the sender of its messages.
+// NewEncryptingClient returns a client that encrypts with [XORCodec], along with its outbox sender.
 func NewEncryptingClient(t *testing.T) (*RecordingSender, *dedupe.Client) {
 	t.Helper()
 	sender := &RecordingSender{}

@@ -17,27 +17,27 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file has test doubles for storing a handler's result, which duplicates get back. A codec encrypts the result,
-// and a blob store holds one that is too large for its record.
+// This file contains test doubles for result storage, which saves a handler's result for replay to duplicate requests.
+// A codec encrypts results, and a blob store holds those that are too large to fit in a record.
 
-// MemoryBlobStore is a blob store in memory.
+// MemoryBlobStore is an in-memory blob store.
 type MemoryBlobStore struct {
 	mu       sync.Mutex
 	Data     map[string][]byte
 	Expires  map[string]time.Time
 	Puts     int
-	NextErrs []error // the errors of the next puts; their data is kept all the same
+	NextErrs []error // errors for upcoming Put calls to return after storing their data
 	DownErr  error
 }
 
-// SetDown makes every call fail with err, until err is nil.
+// SetDown makes every Put and Get fail with err. Pass nil to end the outage.
 func (b *MemoryBlobStore) SetDown(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.DownErr = err
 }
 
-// CheckAtStartup finds nothing wrong.
+// CheckAtStartup always returns nil.
 func (*MemoryBlobStore) CheckAtStartup(context.Context) error { return nil }
 
 // Put implements [results.BlobStore].
@@ -80,8 +80,8 @@ func NewMemoryBlobStore() *MemoryBlobStore {
 	return &MemoryBlobStore{Data: map[string][]byte{}, Expires: map[string]time.Time{}}
 }
 
-// XORCodec is a fake cipher without a secret. Like an AEAD, it decrypts only with the associated data (binding) that it
-// encrypted with.
+// XORCodec is a fake, keyless cipher. As with an AEAD, decryption succeeds only if the associated data (the binding)
+// matches the data used for encryption.
 type XORCodec struct{ Err error }
 
 // Name implements [results.Codec].
@@ -126,7 +126,7 @@ func (PanickingResultStorage) Open(context.Context, dedupe.Key, []byte, []byte) 
 	panic("open")
 }
 
-// CheckAtStartup finds nothing wrong.
+// CheckAtStartup always returns nil.
 func (PanickingResultStorage) CheckAtStartup(context.Context) error { return nil }
 
 // Put implements [results.BlobStore].
@@ -135,7 +135,7 @@ func (PanickingResultStorage) Put(context.Context, string, []byte, time.Time) er
 // Get implements [results.BlobStore].
 func (PanickingResultStorage) Get(context.Context, string) ([]byte, error) { panic("get") }
 
-// NewResultStorage is [results.New] for a valid config.
+// NewResultStorage calls [results.New] and fails the test on error.
 func NewResultStorage(tb testing.TB, cfg results.Config) *dedupe.ResultStorage {
 	tb.Helper()
 	k, err := results.New(cfg)
@@ -152,7 +152,7 @@ func RandomBytes(n int) []byte {
 	return b
 }
 
-// IncompressibleText returns n bytes of text that compress to no less than five eighths.
+// IncompressibleText returns n bytes of random base32 text, which cannot be compressed below 5/8 of its size.
 func IncompressibleText(n int) string {
 	var b strings.Builder
 	for b.Len() < n {
@@ -161,7 +161,7 @@ func IncompressibleText(n int) string {
 	return b.String()[:n]
 }
 
-// ReplayedResult returns the result that a duplicate gets.
+// ReplayedResult returns the stored result that would be replayed to a duplicate request.
 func ReplayedResult(t *testing.T, client *dedupe.Client, rec store.Record) dedupe.Result {
 	t.Helper()
 	res, err := engine.FromClient(client).ReplayResult(t.Context(), rec)

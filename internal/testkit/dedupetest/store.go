@@ -46,21 +46,21 @@ func (s *MapStore) CompareAndSwap(
 	return next.Clone(), nil
 }
 
-// Get returns a record without counting a call.
+// Get returns a record without affecting the call counts.
 func (s *MapStore) Get(key dedupe.Key) store.Record {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.records[key.StoreID()].Clone()
 }
 
-// Put stores a record without counting a call.
+// Put stores a record without affecting the call counts.
 func (s *MapStore) Put(rec store.Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.records[rec.Key.StoreID()] = rec.Clone()
 }
 
-// TakeCallCounts returns the numbers of calls, and resets them.
+// TakeCallCounts returns the number of Load and CompareAndSwap calls and resets both counters.
 func (s *MapStore) TakeCallCounts() (loads, swaps int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,25 +72,25 @@ func (s *MapStore) TakeCallCounts() (loads, swaps int) {
 // NewMapStore returns an empty store.
 func NewMapStore() *MapStore { return &MapStore{records: map[string]store.Record{}} }
 
-// ErrStore is the error of a call that may or may not have landed.
+// ErrStore is an ambiguous store error: the failed call may or may not have taken effect.
 var ErrStore = errors.New("connection reset")
 
-// A WriteFault says how one write goes wrong.
+// A WriteFault is a failure that can be injected into a single store write.
 type WriteFault uint8
 
-// The faults.
+// The write faults that a [FaultyStore] can inject.
 const (
 	NoFault       WriteFault = iota
-	LoseResponse             // lands, but its response is lost
-	LoseRequest              // is lost on its way
-	Delayed                  // is given up by the caller, and lands later: see [FaultyStore.ApplyDelayedWrites]
-	TooLarge                 // is rejected permanently
-	RepeatedBySDK            // lands; the client repeats it by itself, and reports the conflict with its own first try
-	Hangs                    // waits for the end of the caller's context, and never lands
+	LoseResponse             // The write is applied, but its response is lost.
+	LoseRequest              // The write never reaches the store.
+	Delayed                  // The call fails, but [FaultyStore.ApplyDelayedWrites] applies it later.
+	TooLarge                 // The write is rejected with store.ErrTooLarge.
+	RepeatedBySDK            // The write is applied, then the SDK retries it and reports a conflict.
+	Hangs                    // The write blocks until its context is done and is never applied.
 )
 
-// A FaultyStore is one worker's connection to the store.
-// Writes suffer the queued faults in order, then the default fault.
+// A FaultyStore simulates one worker's unreliable connection to the store. Each write consumes the next queued fault,
+// or uses the default fault once the queue is empty.
 type FaultyStore struct {
 	*MapStore
 
@@ -98,9 +98,9 @@ type FaultyStore struct {
 	nextFaults    []WriteFault
 	defaultFault  WriteFault
 	NextDelay     time.Duration           // delays the next write's response
-	DelayedWrites []func() error          // the writes that wait for [FaultyStore.ApplyDelayedWrites]
-	Skew          time.Duration           // the clock skew to report; zero reports none
-	BeforeWrite   func(next store.Record) // is called before each write
+	DelayedWrites []func() error          // pending writes for [FaultyStore.ApplyDelayedWrites] to apply
+	Skew          time.Duration           // the clock skew to report; zero means not measured
+	BeforeWrite   func(next store.Record) // called before each write
 }
 
 // FailNext queues faults for the next writes.
@@ -110,7 +110,7 @@ func (s *FaultyStore) FailNext(faults ...WriteFault) {
 	s.Mu.Unlock()
 }
 
-// SetPersistentFault clears the queue, and makes f the fault of every write.
+// SetPersistentFault discards the queued faults and injects f into every subsequent write.
 func (s *FaultyStore) SetPersistentFault(f WriteFault) {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
@@ -118,7 +118,7 @@ func (s *FaultyStore) SetPersistentFault(f WriteFault) {
 	s.defaultFault = f
 }
 
-// NextFault takes the next write's fault and delay.
+// NextFault consumes and returns the fault and delay for the next write.
 func (s *FaultyStore) NextFault() (WriteFault, time.Duration) {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
@@ -143,7 +143,7 @@ func (s *FaultyStore) Describe() store.Capabilities {
 	return store.Capabilities{ClockSkew: s.ClockSkew}
 }
 
-// ClockSkew serves [store.Capabilities].
+// ClockSkew implements the ClockSkew function of [store.Capabilities].
 func (s *FaultyStore) ClockSkew() (time.Duration, bool) {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
@@ -171,7 +171,7 @@ func (s *FaultyStore) CompareAndSwap(
 	f, slow := s.NextFault()
 	current, err := s.casWithFault(ctx, f, key, expect, next)
 	if slow > 0 {
-		<-time.After(slow) // a late response
+		<-time.After(slow) // Delay the response.
 	}
 	return current, err
 }
@@ -195,7 +195,7 @@ func (s *FaultyStore) casWithFault(
 		})
 		s.Mu.Unlock()
 		return store.Record{}, ErrStore
-	case NoFault, LoseResponse, RepeatedBySDK: // The write lands.
+	case NoFault, LoseResponse, RepeatedBySDK: // The write reaches the store.
 	}
 	current, err := s.MapStore.CompareAndSwap(ctx, key, expect, next)
 	switch {
@@ -207,7 +207,8 @@ func (s *FaultyStore) casWithFault(
 	return current, err
 }
 
-// ApplyDelayedWrites lets the delayed writes land, if they still can.
+// ApplyDelayedWrites attempts the delayed writes and returns the result of each. A write fails if its precondition no
+// longer holds.
 func (s *FaultyStore) ApplyDelayedWrites() []error {
 	s.Mu.Lock()
 	late := s.DelayedWrites
@@ -220,7 +221,7 @@ func (s *FaultyStore) ApplyDelayedWrites() []error {
 	return errs
 }
 
-// RunWithSynctestClient runs f in a synctest bubble, with a client on its own [FaultyStore].
+// RunWithSynctestClient runs f in a synctest bubble, passing it a client backed by a new [FaultyStore].
 func RunWithSynctestClient(
 	t *testing.T, recovery dedupe.Recovery, cfg dedupe.Config,
 	f func(t *testing.T, records *FaultyStore, client *dedupe.Client),

@@ -1,7 +1,8 @@
-// Package fakebank is a payment provider for examples and tests: a [Provider] served over HTTP, and its [Client].
+// Package fakebank implements a fake payment provider for examples and tests. It consists of an HTTP server,
+// [Provider], and a [Client].
 //
-// A payment's reference can make it fail as real providers do: see [Payment]. Its journal on disk survives a crash, so
-// tests can count the real payments whatever a worker has recorded.
+// Keywords in a payment's reference trigger realistic failures; see [Payment]. The provider's on-disk journal survives
+// a crash, so tests can count the payments actually made, regardless of what a worker recorded.
 //
 // A test that needs neither HTTP nor these faults calls [Provider.Pay] directly.
 package fakebank
@@ -12,18 +13,18 @@ import (
 	"time"
 )
 
-// KeyBehavior says what a provider does with idempotency keys.
+// KeyBehavior determines how a provider handles idempotency keys.
 type KeyBehavior string
 
-// The key behaviors.
+// The supported ways of handling idempotency keys.
 const (
-	IgnoresKeys KeyBehavior = "plain"   // pays every request; finds payments by key
-	HonorsKeys  KeyBehavior = "honors"  // repeats its first response to a key, even a decline
-	ForgetsKeys KeyBehavior = "forgets" // the same, for a while
-	VoidsKeys   KeyBehavior = "voids"   // the same, forever; and can promise never to execute a key
+	IgnoresKeys KeyBehavior = "plain"   // does not deduplicate, but can look up payments by key
+	HonorsKeys  KeyBehavior = "honors"  // replays the first response for a key, even if it was a decline
+	ForgetsKeys KeyBehavior = "forgets" // like HonorsKeys, but keys expire after Config.KeyTTL
+	VoidsKeys   KeyBehavior = "voids"   // like HonorsKeys, and can also void a key to block future payments
 )
 
-// ParseKeyBehavior parses a key behavior as written in a flag.
+// ParseKeyBehavior parses a command-line flag value into a KeyBehavior.
 func ParseKeyBehavior(s string) (KeyBehavior, error) {
 	switch k := KeyBehavior(s); k {
 	case IgnoresKeys, HonorsKeys, ForgetsKeys, VoidsKeys:
@@ -32,23 +33,23 @@ func ParseKeyBehavior(s string) (KeyBehavior, error) {
 	return "", fmt.Errorf("the provider's kind %q is not known; use plain, honors, forgets or voids", s)
 }
 
-// A Payment is a request to pay. These words in its reference inject faults:
+// A Payment is a payment request. The following keywords in its reference inject faults:
 //
-//	down      the first two requests get a 503 before anything happens
-//	lost      the first request gets lost on its way, and no response comes
-//	timeout   it is paid, and the response takes longer than a client waits
+//	down      the first two requests fail with a 503 and have no effect
+//	lost      the first request is lost in transit and gets no response
+//	timeout   the payment is made, but the client times out before the response arrives
 //	late      the first request arrives after the client's timeout and is paid, unless its key was voided meanwhile
-//	poor      the first one is declined; the next succeeds, if it comes under another key or keys are not recognized
-//	declined  each is declined
+//	poor      the first request is declined; a retry succeeds if its key is new, ignored or expired
+//	declined  every request is declined
 type Payment struct {
 	Key       string      `json:"key"`       // the idempotency key that the provider sees
-	Operation string      `json:"operation"` // the caller's own key, to be found again
-	Reference string      `json:"reference"` // what is paid for
-	Amount    json.Number `json:"amount"`    // a float64 would round money
+	Operation string      `json:"operation"` // the caller's operation key, for finding the payment later
+	Reference string      `json:"reference"` // identifies what is being paid for
+	Amount    json.Number `json:"amount"`    // not a float64, to avoid rounding errors
 	Currency  string      `json:"currency"`
 }
 
-// A Receipt is a payment that was made.
+// A Receipt describes a successful payment.
 type Receipt struct {
 	ID      string    `json:"id"`
 	PaidAt  time.Time `json:"paid_at"`

@@ -18,8 +18,8 @@ import (
 // ServeHTTP implements [http.Handler]:
 //
 //	POST /payments          a Payment          200 a Receipt, 402 declined, 410 voided, 503 down
-//	GET  /payments?key=K                       200 a list of Receipts; without a key, of all
-//	POST /voids             {"key": "…"}       200 a list of Receipts: what was paid before; 501 if it cannot void
+//	GET  /payments?key=K                       200 the Receipts for the key, or all Receipts if key is omitted
+//	POST /voids             {"key": "…"}       200 the key's earlier Receipts, 501 if voiding is unsupported
 //	GET  /late                                 200 the number of late requests still in transit
 func (p *Provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.Method + " " + r.URL.Path {
@@ -58,7 +58,7 @@ func decodePayment(w http.ResponseWriter, r *http.Request, pay *Payment) bool {
 	return true
 }
 
-// errorStatuses are how errors cross the wire, in both directions.
+// errorStatuses returns the mapping between HTTP status codes and errors that the server and the client share.
 func errorStatuses() map[int]error {
 	return map[int]error{
 		http.StatusPaymentRequired:    ErrDeclined,
@@ -83,7 +83,7 @@ func respond(w http.ResponseWriter, v any, err error) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(v) // fails only if the client is gone
+	_ = json.NewEncoder(w).Encode(v) // This fails only if the client has disconnected.
 }
 
 // Client calls a [Provider]. It never retries, and is safe for concurrent use.
@@ -96,35 +96,37 @@ type Client struct {
 func NewClient(endpoint string, timeout time.Duration, transport http.RoundTripper) *Client {
 	return &Client{strings.TrimSuffix(endpoint, "/"), &http.Client{
 		Timeout: timeout, Transport: transport,
-		// A redirect may follow a payment. If its target refused the connection, the request would seem unsent.
+		// Don't follow redirects. The payment may already have been made, and a dial error at the redirect target would
+		// make it look as if the request had never been sent.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
 }
 
-// Pay requests a payment. ErrDown, ErrDeclined and ErrVoided mean this request moved no money. After any other error it
-// may have.
+// Pay requests a payment. ErrDown, ErrDeclined and ErrVoided mean that this request did not move any money. After any
+// other error, the payment may or may not have been made.
 func (c *Client) Pay(ctx context.Context, p Payment) (Receipt, error) {
 	var got Receipt
 	err := c.call(ctx, http.MethodPost, "/payments", p, &got)
 	return got, err
 }
 
-// Find lists the payments under a key, or all payments if key is empty.
+// Find returns the payments made with the given key, or all payments if key is empty.
 func (c *Client) Find(ctx context.Context, key string) ([]Receipt, error) {
 	var got []Receipt
 	err := c.call(ctx, http.MethodGet, "/payments?key="+url.QueryEscape(key), nil, &got)
 	return got, err
 }
 
-// Void makes the provider reject a key forever, and lists what was paid under it before.
+// Void tells the provider to reject all future requests with the given key, and returns any payments already made with
+// it.
 func (c *Client) Void(ctx context.Context, key string) ([]Receipt, error) {
 	var got []Receipt
 	err := c.call(ctx, http.MethodPost, "/voids", Payment{Key: key}, &got)
 	return got, err
 }
 
-// CountDelayedRequests counts the requests still in transit, so that callers can wait for them.
-// No real provider knows this.
+// CountDelayedRequests returns the number of requests still in transit, so that callers can wait for them to arrive. A
+// real provider could not report this.
 func (c *Client) CountDelayedRequests(ctx context.Context) (n int, err error) {
 	err = c.call(ctx, http.MethodGet, "/late", nil, &n)
 	return n, err
@@ -139,10 +141,10 @@ func (c *Client) call(ctx context.Context, method, path string, in, out any) err
 	if err != nil {
 		return fmt.Errorf("provider: %w", err)
 	}
-	req.GetBody = nil // a request that may move money is never sent twice by the HTTP client
+	req.GetBody = nil // Prevent net/http from resending a request that may move money.
 	res, err := c.http.Do(req)
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
-		return fmt.Errorf("%w: %w", ErrDown, err) // This client neither repeats nor redirects, so nothing was sent.
+		return fmt.Errorf("%w: %w", ErrDown, err) // With no retries or redirects, a dial error means nothing was sent.
 	}
 	if err != nil {
 		return fmt.Errorf("provider: %w", err)
@@ -164,8 +166,8 @@ func (c *Client) call(ctx context.Context, method, path string, in, out any) err
 	return nil
 }
 
-// InMemoryTransport returns an in-memory transport for tests on fake time.
-// The provider keeps working if a client hangs up.
+// InMemoryTransport returns an in-memory transport for tests that use a fake clock. The provider continues to process a
+// request even if the client disconnects.
 func InMemoryTransport(p *Provider) http.RoundTripper { return inMemoryTransport{p} }
 
 type inMemoryTransport struct{ server http.Handler }

@@ -17,27 +17,28 @@ import (
 
 // These errors mean that the request had no effect. Any other error from a [Client] leaves the outcome unknown.
 var (
-	ErrDown            = errors.New("the provider is down: nothing happened") // or was not reached
+	ErrDown            = errors.New("the provider is down: nothing happened") // also returned if dialing fails
 	ErrDeclined        = errors.New("the payment was declined")
 	ErrVoided          = errors.New("the key was voided: it is never paid")
 	ErrVoidUnsupported = errors.New("this kind of provider cannot void keys")
 )
 
-var errResponseLost = errors.New("no response") // the connection is dropped
+var errResponseLost = errors.New("no response") // makes the server drop the connection
 
 // Config holds the settings of a [Provider].
 type Config struct {
-	// KeyBehavior says how the provider treats a repeated key. It is required.
+	// KeyBehavior determines how the provider handles a repeated idempotency key. It is required.
 	KeyBehavior KeyBehavior
-	// Journal lets the payments survive a kill. It is the path of a file. Default: they stay in memory.
+	// Journal is the path of a file that persists payments across crashes. Default: payments are kept only in memory.
 	Journal string
-	// KeyTTL is how long a provider of the kind [ForgetsKeys] knows a key. Default: 24 hours.
+	// KeyTTL is how long a [ForgetsKeys] provider remembers a key. Default: 24 hours.
 	KeyTTL time.Duration
-	// Hold delays late requests and responses. Make it longer than a client waits. Default: [DefaultHold].
+	// Hold is how long injected faults delay a request or response. Make it longer than the client's timeout. Default:
+	// [DefaultHold].
 	Hold time.Duration
 }
 
-// DefaultHold is the default delay of late requests and responses.
+// DefaultHold is the default value of Config.Hold.
 const DefaultHold = 2 * time.Second
 
 const defaultKeyTTL = 24 * time.Hour
@@ -45,7 +46,8 @@ const defaultKeyTTL = 24 * time.Hour
 // Provider simulates a payment provider. It is safe for concurrent use.
 // The zero value is an [IgnoresKeys] provider without a journal or delays.
 //
-// It writes each decision to its journal before it responds. So no client holds a receipt that a restart forgets.
+// It writes each decision to its journal before responding, so a restart never loses a payment for which a client has a
+// receipt.
 type Provider struct {
 	cfg     Config
 	journal paymentJournal
@@ -53,11 +55,11 @@ type Provider struct {
 	mu              sync.Mutex
 	receipts        []Receipt
 	paidKeys        map[string]bool
-	counts          map[string]int          // of payments, by reference
-	responses       map[string]journalEntry // to the first request of each key
+	counts          map[string]int          // number of payments per reference
+	responses       map[string]journalEntry // the first response for each key
 	voidedKeys      map[string]bool
-	requests        map[string]int // of a reference
-	delayedRequests int            // requests that are being delayed
+	requests        map[string]int // number of requests per reference
+	delayedRequests int            // number of requests currently being delayed
 }
 
 // New returns a provider with the default settings and no journal.
@@ -65,7 +67,7 @@ func New(kind KeyBehavior) *Provider {
 	return &Provider{cfg: Config{KeyBehavior: kind, KeyTTL: defaultKeyTTL, Hold: DefaultHold}}
 }
 
-// Open returns a provider, restored from its journal.
+// Open returns a provider whose state is restored from its journal.
 func Open(cfg Config) (*Provider, error) {
 	if _, err := ParseKeyBehavior(string(cfg.KeyBehavior)); err != nil {
 		return nil, err
@@ -87,17 +89,17 @@ func Open(cfg Config) (*Provider, error) {
 	return p, nil
 }
 
-// Close ends the journal.
+// Close closes the journal file.
 func (p *Provider) Close() error { return p.journal.close() }
 
-// Payments lists all payments in their order.
+// Payments returns all payments, oldest first.
 func (p *Provider) Payments() []Receipt {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.receipts)
 }
 
-// initMaps runs before each write, so that the zero value is usable.
+// initMaps allocates the maps on first use, so that the zero Provider is usable. It is called before each write.
 func (p *Provider) initMaps() {
 	if p.responses != nil {
 		return
@@ -136,8 +138,8 @@ func (p *Provider) journalAndApply(e journalEntry) error {
 	return nil
 }
 
-// handlePaymentRequest handles one request. ctx ends when the client disconnects. A test chooses a fault by a word in
-// the payment's reference, such as "lost": see [Payment].
+// handlePaymentRequest handles one payment request, injecting any fault selected by a keyword in the reference, such as
+// "lost" (see [Payment]). ctx is canceled when the client disconnects.
 func (p *Provider) handlePaymentRequest(ctx context.Context, pay Payment) (Receipt, error) {
 	n := p.countRequest(pay.Reference)
 	is := func(word string) bool { return strings.Contains(pay.Reference, word) }
@@ -164,7 +166,7 @@ func (p *Provider) handlePaymentRequest(ctx context.Context, pay Payment) (Recei
 	return e.receipt(), nil
 }
 
-// countRequest counts the requests of a reference.
+// countRequest increments and returns the number of requests received for a reference.
 func (p *Provider) countRequest(reference string) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -179,7 +181,8 @@ func (p *Provider) addDelayedRequests(n int) {
 	p.delayedRequests += n
 }
 
-// payOrDecline pays or declines, unless the key was voided, or is known.
+// payOrDecline makes or declines a payment. If the key was voided, it returns ErrVoided instead, and if the provider
+// recognizes the key, it returns the earlier response.
 func (p *Provider) payOrDecline(pay Payment, decline bool) (e journalEntry, known bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -199,7 +202,8 @@ func (p *Provider) payOrDecline(pay Payment, decline bool) (e journalEntry, know
 	return e, false, p.journalAndApply(e)
 }
 
-// cachedResponse returns the first response to a key, if the provider still knows it. So a declined key stays declined.
+// cachedResponse returns the first response for a key, if the provider still remembers it. Declines are cached too, so
+// a retry with the same key is declined again.
 func (p *Provider) cachedResponse(key string) (journalEntry, bool) {
 	e, known := p.responses[key]
 	switch p.cfg.KeyBehavior {
@@ -212,7 +216,7 @@ func (p *Provider) cachedResponse(key string) (journalEntry, bool) {
 	return journalEntry{}, false
 }
 
-// paymentsByKey lists the payments under a key, or all payments if key is empty.
+// paymentsByKey returns the payments made with the given key, or all payments if key is empty.
 func (p *Provider) paymentsByKey(key string) []Receipt {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -225,7 +229,7 @@ func (p *Provider) paymentsByKey(key string) []Receipt {
 	return found
 }
 
-// voidKey makes sure that a key is never paid from now on, and returns its earlier payments.
+// voidKey blocks all future payments with the given key and returns any that were already made.
 func (p *Provider) voidKey(key string) ([]Receipt, error) {
 	if p.cfg.KeyBehavior != VoidsKeys {
 		return nil, ErrVoidUnsupported
@@ -236,7 +240,6 @@ func (p *Provider) voidKey(key string) ([]Receipt, error) {
 	return p.paymentsByKey(key), nil
 }
 
-// delayedRequestCount is how many requests are delayed at this moment.
 func (p *Provider) delayedRequestCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -248,7 +251,7 @@ type journalEntry struct {
 	Event   string    `json:"event"` // paid, declined or voided
 	At      time.Time `json:"at"`
 	ID      string    `json:"id,omitempty"`
-	Payment Payment   `json:"payment"` // of a voided key only the key
+	Payment Payment   `json:"payment"` // for a voided event, only Key is set
 }
 
 const (
@@ -257,25 +260,25 @@ const (
 	eventVoided   = "voided"
 )
 
-// paymentJournal records each decision before the provider responds. Without a file it keeps nothing.
+// paymentJournal records each decision before the provider responds. If file is nil, entries are discarded.
 type paymentJournal struct{ file *os.File }
 
-// openJournal reads an earlier process's journal and opens it for appending. It drops a last line that a crash cut off,
-// because that request never got a response.
+// openJournal reads any existing journal and opens it for appending. If a crash left the last line incomplete, it
+// discards that line, which is safe because the request never got a response.
 func openJournal(path string) (j paymentJournal, entries []journalEntry, err error) {
 	if path == "" {
 		return paymentJournal{}, nil, nil
 	}
-	//nolint:gosec // the file that whoever starts the provider names
+	//nolint:gosec // The path is supplied by the user who starts the provider.
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return paymentJournal{}, nil, fmt.Errorf("the provider's journal: %w", err)
 	}
 	r := bufio.NewReader(f)
-	var end int64 // of the last whole line
+	var end int64 // offset just past the last complete line
 	for {
 		line, err := r.ReadBytes('\n')
-		if err != nil { // the end, or a line that was cut off
+		if err != nil { // EOF, possibly after an incomplete line
 			break
 		}
 		var e journalEntry
@@ -301,7 +304,7 @@ func (j paymentJournal) append(e journalEntry) error {
 	if err != nil {
 		return err
 	}
-	// No Sync is needed to survive a process crash, and on a busy disk it would outlast the clients' timeout.
+	// Skip Sync: the write survives a process crash without it, and on a busy disk it could make clients time out.
 	_, err = j.file.Write(append(line, '\n'))
 	return err
 }

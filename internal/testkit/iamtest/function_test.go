@@ -23,7 +23,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// A function is a process on Lambda. Its methods return the calls that they cause.
+// A function simulates an instance of a Lambda function. Each method invokes it and returns the AWS calls that it made.
 type function struct {
 	*harness
 
@@ -53,7 +53,7 @@ func (f function) invoke(event map[string]any) []awstest.Call {
 	ctx, cancel := context.WithTimeout(f.Context(), 30*time.Second)
 	defer cancel()
 	f.server.ResetCalls()
-	_ = f.serve(ctx, payload) // It fails if a message must come back.
+	_ = f.serve(ctx, payload) // An error is expected when a message needs to be redelivered.
 	return f.server.Calls()
 }
 
@@ -82,10 +82,11 @@ func (f function) deliver(keys ...string) []awstest.Call {
 	return f.invoke(map[string]any{"Records": records})
 }
 
-// The module gives a function the worker's policy, which covers its scheduled runs too.
+// The Terraform module attaches the worker policy to Lambda functions, so that policy must also cover their scheduled
+// reconciler runs.
 func TestPolicyOfAFunction(t *testing.T) {
 	inBubble(t, func(h *harness) {
-		// The mapping receives with the function's role.
+		// Lambda's event source mapping calls ReceiveMessage using the function's execution role.
 		// https://docs.aws.amazon.com/lambda/latest/dg/services-sqs-configure.html
 		calls := []awstest.Call{{Service: "sqs", Operation: "ReceiveMessage", Body: []byte(`{"QueueUrl":"refunds"}`)}}
 		var f function
@@ -94,7 +95,7 @@ func TestPolicyOfAFunction(t *testing.T) {
 			calls = append(calls, f.deliver("plain-1", "plain-1", "", "large-"+name, "declined-"+name, "lost-"+name,
 				"early-"+name)...)
 			time.Sleep(time.Hour)
-			calls = append(calls, f.deliver()...) // The redelivery asks the provider.
+			calls = append(calls, f.deliver()...) // The redelivery triggers a provider lookup.
 		}
 		lists := func(c awstest.Call) bool { return c.Operation == "Query" || c.Operation == "Scan" }
 		if slices.ContainsFunc(calls, lists) {

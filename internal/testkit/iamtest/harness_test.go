@@ -19,17 +19,17 @@ var rewrite = flag.Bool("rewrite", false, "write the policies of ops/deploy/terr
 
 const (
 	table    = "claimonce"
-	appTable = "accounts" // of the application
+	appTable = "accounts" // the application's own table
 )
 
-// named is what the module calls the tables and queues of a harness.
+// named maps the harness's table and queue names to their resource names in the Terraform module.
 var named = map[string]iamtest.TerraformResourceName{
 	table: iamtest.Table, appTable: iamtest.Others,
 	"refunds": iamtest.Queue, "refunds-dlq": iamtest.DeadLetters,
 	"refunds.fifo": iamtest.Queue, "refunds-dlq.fifo": iamtest.DeadLetters,
 }
 
-// A harness is what the module makes, in this process and in fake time.
+// A harness emulates the AWS resources that the Terraform module creates. It runs in process on a fake clock.
 type harness struct {
 	*testing.T
 

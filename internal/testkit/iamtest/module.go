@@ -13,7 +13,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// terraformModulePath returns the path of the Terraform module. The tests that call it are two or three folders deep.
+// terraformModulePath returns the relative path to the Terraform module. The calling test must be two or three
+// directories below the repository root.
 func terraformModulePath() string {
 	const path = "../../ops/deploy/terraform"
 	if _, err := os.Stat(path); err == nil {
@@ -22,7 +23,7 @@ func terraformModulePath() string {
 	return "../" + path
 }
 
-// ReadTerraformJSON reads a JSON file of the module, as Terraform does.
+// ReadTerraformJSON decodes one of the JSON files from which the Terraform module reads its settings.
 func ReadTerraformJSON(t *testing.T, file string, into any) {
 	t.Helper()
 	data, err := fs.ReadFile(os.DirFS(terraformModulePath()), file)
@@ -34,8 +35,8 @@ func ReadTerraformJSON(t *testing.T, file string, into any) {
 	}
 }
 
-// CreateQueuesLikeTerraform makes a queue and its dead-letter queue with the module's names and settings,
-// and returns its URL.
+// CreateQueuesLikeTerraform creates a queue and its dead-letter queue with the same naming and settings as the
+// Terraform module. It returns the URL of the main queue.
 func CreateQueuesLikeTerraform(t *testing.T, client *sqs.Client, name string) string {
 	t.Helper()
 	var s struct {

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 )
 
-// A tableFile is what Terraform makes the table of.
+// A tableFile holds the contents of table_settings.json, from which Terraform creates the table.
 type tableFile struct {
 	BillingMode string            `json:"billing_mode"`
 	Attributes  map[string]string `json:"attributes"`
@@ -31,7 +31,6 @@ type indexFile struct {
 	Projection string `json:"projection_type"`
 }
 
-// The table of the module is the one that dynamo.Setup makes.
 func TestTerraformMakesTheTableThatSetupMakes(t *testing.T) {
 	inBubble(t, func(h *harness) {
 		out, err := h.tables.DescribeTable(h.Context(), &dynamodb.DescribeTableInput{TableName: aws.String(table)})
@@ -84,7 +83,7 @@ func keyOf(h *harness, schema []types.KeySchemaElement, kind types.KeyType, keys
 
 var variable = regexp.MustCompile(`(?s)variable "(\w+)" \{(.*?)\n\}`)
 
-// Terraform itself says of a variable that is missing, and of none that nobody reads or explains.
+// Terraform reports undeclared variables, but not variables that are unused or lack a description.
 func TestVariablesAreUsedAndDescribed(t *testing.T) {
 	t.Parallel()
 	module := os.DirFS("../../../ops/deploy/terraform")

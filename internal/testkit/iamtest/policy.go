@@ -39,7 +39,8 @@ func (p Policy) allow(on TerraformResourceName, action string) {
 	}
 }
 
-// RequiredPolicy returns the policy that the calls need. named maps table and queue names to resources.
+// RequiredPolicy returns the minimal policy that allows the given calls. The map translates table and queue names to
+// Terraform resource names.
 func RequiredPolicy(calls []awstest.Call, named map[string]TerraformResourceName) (Policy, error) {
 	p := make(Policy)
 	for _, c := range calls {
@@ -61,7 +62,7 @@ func RequiredPolicy(calls []awstest.Call, named map[string]TerraformResourceName
 	return p, nil
 }
 
-// A permission is one action on one table or queue: a call can have several.
+// A permission is one IAM action on one table or queue. A single call may require several.
 type permission struct {
 	action, name string
 	index        bool
@@ -79,7 +80,7 @@ func permissionsForCall(c awstest.Call) ([]permission, error) {
 	var uses []permission
 	switch {
 	case c.Service == "sqs":
-		// SQS has no permissions for batches: those for single messages count.
+		// SQS batch calls have no IAM actions of their own and are authorized by the single-message actions.
 		// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-batch-api-actions.html
 		uses = append(uses, permission{
 			action: strings.TrimSuffix(c.Operation, "Batch"), name: path.Base(in.QueueUrl + in.QueueName),
@@ -101,8 +102,8 @@ func permissionsForCall(c awstest.Call) ([]permission, error) {
 	return uses, nil
 }
 
-// transactionPermissions returns the permissions of a transaction's parts,
-// because transactions have no permission of their own.
+// transactionPermissions returns the IAM action required by a transaction item of the given kind. DynamoDB authorizes
+// each item separately rather than the transaction as a whole.
 // https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/transaction-apis-iam.html
 func transactionPermissions(kind string) string {
 	if kind == "ConditionCheck" {
@@ -111,8 +112,8 @@ func transactionPermissions(kind string) string {
 	return kind + "Item"
 }
 
-// WantExactPolicy fails the test unless the role's policy allows exactly the actions that these calls need. With
-// rewrite it writes the policy first.
+// WantExactPolicy fails the test unless the role's policy allows exactly the actions that the given calls need. If
+// rewrite is true, it regenerates the policy file first.
 func WantExactPolicy(
 	t *testing.T, role string, calls []awstest.Call, named map[string]TerraformResourceName, rewrite bool,
 ) {

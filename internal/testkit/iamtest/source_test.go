@@ -11,11 +11,12 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/iamtest"
 )
 
-// apart are calls that no policy names: who makes tables needs more than any role, and a transaction takes the
-// permissions of its writes.
+// apart lists the calls that are deliberately absent from every policy. Table setup requires more privileges than any
+// role has, and a transaction is authorized by the permissions for its individual writes.
 var apart = []string{"CreateTable", "UpdateTable", "UpdateTimeToLive", "TransactWriteItems"}
 
-// A scenario can miss what is called once a year. What the code calls at all is in the policy of some role.
+// The scenario tests can miss AWS calls that are rarely made, so this test searches the source code for calls and
+// checks that at least one role's policy allows each of them.
 func TestEveryCallInTheSourceIsInAPolicy(t *testing.T) {
 	t.Parallel()
 	if *rewrite {

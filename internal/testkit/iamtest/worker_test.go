@@ -30,7 +30,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// send sends one message for each key; "" is one without a key.
+// send sends one message per key. An empty string produces a message with no key attribute.
 func (h *harness) send(url string, keys ...string) {
 	h.Helper()
 	for i, key := range keys {
@@ -53,7 +53,8 @@ func (h *harness) send(url string, keys ...string) {
 	}
 }
 
-// work runs a worker for an hour. Its check of table and queue must find nothing to say of what the module makes.
+// work runs a worker for an hour of fake time. It also verifies that the table and queue, which are configured as in
+// the Terraform module, pass the worker's startup check.
 func (h *harness) work(
 	url string, store store.Store, cfg consumer.Config,
 	handle func(context.Context, *dedupe.Operation, int) (string, error),
@@ -78,7 +79,7 @@ func (h *harness) work(
 	}
 }
 
-// refund is slow, large, declined or lost, as its key says.
+// refund is a handler whose behavior is selected by the key's prefix: "early", "slow", "large", "declined" or "lost".
 func refund(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
 	kind, _, _ := strings.Cut(op.Key().ID, "-")
 	if kind == "early" {
@@ -103,7 +104,7 @@ func pay(kind string) (string, error) {
 	return "re_1", nil
 }
 
-// noise is what compression does not make small.
+// noise returns n bytes of pseudorandom text that compresses poorly.
 func noise(n int) string {
 	b, x := make([]byte, n), uint32(1)
 	for i := range b {
@@ -113,8 +114,8 @@ func noise(n int) string {
 	return string(b)
 }
 
-// book commits an entry of the application's together with the completion. There can be one only: the second is
-// rejected.
+// book is a handler that writes an application item in the transaction that completes the operation. The item has a
+// fixed ID and must not exist yet, so only the first operation's transaction succeeds.
 func book(_ context.Context, op *dedupe.Operation, _ int) (string, error) {
 	op.OnRejected(dedupe.Permanent)
 	return "booked", dynamo.Tx(op, types.TransactWriteItem{Put: &types.Put{
@@ -154,14 +155,14 @@ func TestPolicyOfTheWorker(t *testing.T) {
 		withSteps := consumer.Config{
 			Recovery: dedupetest.RecoveryWithoutLookups(), UnknownTimeout: time.Minute,
 		}
-		// Calls that take time let others gather behind them, as on a network.
+		// Simulate network latency, so that calls overlap and SQS calls are batched.
 		h.server.Inject(awstest.Delay("", 5*time.Millisecond, 0))
 		for i, url := range []string{standard, fifo, standard, standard, standard} {
 			var keys []string
 			for _, kind := range []string{"plain", "slow", "large", "declined", "lost", "early", "a", "b", "c", "d"} {
 				keys = append(keys, fmt.Sprint(kind, "-", i))
 			}
-			for n := range 40 { // so many duplicates at a time that they are read together too
+			for n := range 40 { // Send enough keys that many duplicates are processed concurrently.
 				keys = append(keys, fmt.Sprint("plain-", i, "-", n))
 			}
 			keys = append(append(keys, ""), keys...)
@@ -170,7 +171,7 @@ func TestPolicyOfTheWorker(t *testing.T) {
 		record(standard, dynamo.Config{}, consumer.Config{
 			Recovery: dedupe.AtLeastOnce(), Dedupe: dedupe.Config{Transactional: true},
 		}, book, "first", "second", "first")
-		// A worker reads the record before it rejects a message for its age.
+		// A worker reads the record before rejecting a message as too old.
 		ancient := consumer.CreatedAtFunc(func(context.Context, *queue.Message) (time.Time, error) {
 			return time.Unix(1, 0), nil
 		})
@@ -181,7 +182,7 @@ func TestPolicyOfTheWorker(t *testing.T) {
 	})
 }
 
-// The worker tries a query and a scan when it starts, and goes on without them.
+// A job worker attempts a Query and a Scan at startup, but continues if they are denied.
 func TestPolicyOfAJob(t *testing.T) {
 	inBubble(t, func(h *harness) {
 		url := iamtest.CreateQueuesLikeTerraform(h.T, h.queues, "refunds")
@@ -287,7 +288,8 @@ func TestWorkerWithoutPermissionToListDoesNotStart(t *testing.T) {
 	})
 }
 
-// A payment needs neither the index nor a scan. AWS may take hours to fill a new index.
+// Processing a payment requires neither the index nor a scan, so their temporary failure must not block startup. AWS
+// can take hours to backfill a new index.
 func TestListThatFailsForNowStopsNoStart(t *testing.T) {
 	inBubble(t, func(h *harness) {
 		c := h.unstartedWorker()
@@ -316,7 +318,7 @@ func noSuchIndex() awstest.Fault {
 		WithErrorFields(map[string]any{"message": "The table does not have the specified index: attention"})
 }
 
-// Without the table's description, the query is the only check of the index.
+// If DescribeTable is denied, a query is the only way to check that the index exists.
 func TestMissingIndexStopsAWorkerThatCannotDescribeTheTable(t *testing.T) {
 	inBubble(t, func(h *harness) {
 		c := h.unstartedWorker()

@@ -1,5 +1,5 @@
-// Package idemhttptest drives the HTTP middleware in tests.
-// It lets a store in any module check the middleware's responses.
+// Package idemhttptest provides a test harness for the HTTP idempotency middleware. Store implementations in any module
+// can use it to check the middleware's responses.
 package idemhttptest
 
 import (
@@ -28,27 +28,27 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// concurrentClients is how many requests race each other.
+// concurrentClients is the number of requests that the tests send concurrently.
 const concurrentClients = 64
 
-// The usual request body, and the usual response body.
+// The default request and response bodies.
 const (
 	PaymentBody = `{"cents":4200,"card":"visa"}`
 	ReceiptBody = `{"id":"ch_1"}`
 )
 
-// ErrDown is a failure whose text no client may see.
+// ErrDown is an internal error whose message must never be exposed to a client.
 var ErrDown = errors.New("down, with a secret")
 
-// A Harness is a middleware with a tenant of its own.
-// It is also the middleware's store and sender, so that tests can break them.
+// A Harness runs the idempotency middleware for a unique tenant. It also acts as the middleware's store and outbox
+// sender, so that tests can inject failures into both.
 type Harness struct {
 	store.Store
 
 	T          *testing.T
 	Middleware *idemhttp.Middleware
 	Tenant     string
-	Recovery   dedupe.Recovery // of the routes that Once makes
+	Recovery   dedupe.Recovery // the recovery policy that ProtectedHandler uses
 	URL        string
 	Client     *http.Client
 	Log        bytes.Buffer
@@ -57,7 +57,7 @@ type Harness struct {
 	StoreDown, SenderDown atomic.Bool
 }
 
-// New builds a middleware on the store.
+// New returns a harness whose middleware is backed by the given store.
 func New(t *testing.T, store store.Store, edits ...func(*idemhttp.Config)) *Harness {
 	t.Helper()
 	h := &Harness{Store: store, T: t, Tenant: rand.Text(), Recovery: dedupetest.RecoveryWithoutLookups()}
@@ -89,13 +89,13 @@ func (h *Harness) CompareAndSwap(
 	return h.Store.CompareAndSwap(ctx, k, e, next)
 }
 
-// Describe passes on only the store's List capability. The middleware runs no startup check of its store, and these
-// tests have no clock skew.
+// Describe exposes only the underlying store's List capability. The others are not needed, because the middleware does
+// not check its store at startup and these tests involve no clock skew.
 func (h *Harness) Describe() store.Capabilities {
 	return store.Capabilities{List: h.Store.Describe().List}
 }
 
-// Send counts outbox messages. It fails while SenderDown is set.
+// Send counts outbox batches. It fails while SenderDown is set.
 func (h *Harness) Send(context.Context, store.OutboxBatch) error {
 	if h.SenderDown.Load() {
 		return ErrDown
@@ -112,23 +112,23 @@ func (h *Harness) Listen(handler http.Handler) {
 	h.Client = server.Client()
 }
 
-// ServeInProcess serves handler without a socket, which fake time needs.
+// ServeInProcess serves handler in memory, because tests that use a fake clock cannot use real sockets.
 func (h *Harness) ServeInProcess(handler http.Handler) {
 	h.Client = &http.Client{Transport: HandlerTransport{handler}}
 }
 
-// HandlerTransport is a transport that calls its handler.
+// HandlerTransport is an [http.RoundTripper] that passes requests directly to a handler.
 type HandlerTransport struct{ http.Handler }
 
-// RoundTrip returns the recorded response.
+// RoundTrip calls the handler and returns the response that it wrote.
 func (h HandlerTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, req)
 	return w.Result(), nil
 }
 
-// ProtectedHandler puts the idempotency middleware around a handler that calls the given functions in order, and counts
-// its runs.
+// ProtectedHandler returns a handler, wrapped in the idempotency middleware, that increments Runs and then calls the
+// given functions in order.
 func (h *Harness) ProtectedHandler(steps ...http.HandlerFunc) http.Handler {
 	return h.Middleware.Once("pay", h.Recovery, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		h.Runs.Add(1)
@@ -138,12 +138,12 @@ func (h *Harness) ProtectedHandler(steps ...http.HandlerFunc) http.Handler {
 	}))
 }
 
-// DefaultRequestKey is the key of the usual request.
+// DefaultRequestKey returns the operation key of the default request.
 func (h *Harness) DefaultRequestKey() dedupe.Key {
 	return dedupe.Key{Tenant: h.Tenant, Operation: "pay", ID: "tenant-4821:1007"}
 }
 
-// WantStateAndRuns checks the record's state, and how often the handler has run.
+// WantStateAndRuns checks the record's state and the number of times the handler has run.
 func (h *Harness) WantStateAndRuns(state store.State, runs int32) store.Record {
 	h.T.Helper()
 	rec, err := h.Load(h.T.Context(), h.DefaultRequestKey())
@@ -153,7 +153,7 @@ func (h *Harness) WantStateAndRuns(state store.State, runs int32) store.Record {
 	return rec
 }
 
-// A RequestOption changes the usual request.
+// A RequestOption modifies the default request.
 type RequestOption func(*http.Request)
 
 // WithHeader replaces a request header.
@@ -172,14 +172,14 @@ func WithBody(text string) RequestOption {
 	return func(r *http.Request) { r.Body = io.NopCloser(strings.NewReader(text)) }
 }
 
-// A Response is a response as the client saw it.
+// A Response is an HTTP response as received by the test client.
 type Response struct {
 	Summary string // such as "409 request_in_progress retry" or "201 replayed"
 	Body    string
 	Header  http.Header
 }
 
-// Post sends the usual request, with the edits.
+// Post sends the default request after applying the given options.
 func (h *Harness) Post(edits ...RequestOption) Response {
 	req, _ := http.NewRequestWithContext(h.T.Context(), http.MethodPost, h.URL+"/payments", nil)
 	for _, edit := range append([]RequestOption{
@@ -210,7 +210,8 @@ func (h *Harness) Post(edits ...RequestOption) Response {
 	return a
 }
 
-// problemCode returns a problem's code, and checks the rules that hold for every problem.
+// problemCode returns the error code in a problem+json response. It also checks that the body is complete, is
+// consistent with the status and headers, and leaks no secrets.
 func (h *Harness) problemCode(resp *http.Response, text []byte) string {
 	var p struct {
 		Type, Title, Code, Detail string
@@ -228,7 +229,7 @@ func (h *Harness) problemCode(resp *http.Response, text []byte) string {
 	return p.Code
 }
 
-// PostAndWantResponse posts, and checks the summary of the response.
+// PostAndWantResponse sends a request and checks that the response has the given summary.
 func (h *Harness) PostAndWantResponse(summary string, edits ...RequestOption) Response {
 	h.T.Helper()
 	a := h.Post(edits...)
@@ -247,7 +248,8 @@ func (h *Harness) postConcurrently(edits ...RequestOption) <-chan Response {
 	return responses
 }
 
-// WantEqualResponses expects n equal responses, and returns the first.
+// WantEqualResponses receives n responses, checks that they all have the given summary and the same body, and returns
+// the first.
 func (h *Harness) WantEqualResponses(responses <-chan Response, n int, summary string) (first Response) {
 	h.T.Helper()
 	for i := range n {
@@ -267,8 +269,8 @@ func (h *Harness) wantAllResponses(summary string, edits ...RequestOption) Respo
 	return h.WantEqualResponses(h.postConcurrently(edits...), concurrentClients, summary)
 }
 
-// raceDuplicates sends the request from all clients, and returns the winner's response.
-// Its handler must wait for proceed.
+// raceDuplicates sends the same request from all clients concurrently and returns the response to the one that wins the
+// claim. The handler under test must block until it receives from proceed.
 func (h *Harness) raceDuplicates(proceed chan<- struct{}, summary string) Response {
 	h.T.Helper()
 	responses := h.postConcurrently()
@@ -278,7 +280,7 @@ func (h *Harness) raceDuplicates(proceed chan<- struct{}, summary string) Respon
 	return h.WantEqualResponses(responses, 1, summary)
 }
 
-// BlockingHandler returns a handler that blocks until proceed delivers or the test ends.
+// BlockingHandler returns a handler that blocks until it receives from proceed or the test ends.
 func (h *Harness) BlockingHandler(proceed <-chan struct{}) http.HandlerFunc {
 	return func(http.ResponseWriter, *http.Request) {
 		select {
@@ -291,15 +293,15 @@ func (h *Harness) BlockingHandler(proceed <-chan struct{}) http.HandlerFunc {
 // A HandlerSequence lists the functions that make up a handler: see [Harness.ProtectedHandler].
 type HandlerSequence = []http.HandlerFunc
 
-// These handlers simulate a provider call, the dedupe.Step "charge", and ignore its error. The call succeeds, ends with
-// an unknown outcome, or is declined.
+// These handlers simulate a provider call in a step named "charge" and ignore its error. The call succeeds in Charge,
+// has an unknown outcome in LoseResponse, and is declined in Decline.
 var (
 	Charge       = StepHandler("charge", nil)
 	LoseResponse = StepHandler("charge", ErrDown)
 	Decline      = StepHandler("charge", dedupe.Permanent(ErrDown))
 )
 
-// StepHandler runs a dedupe.Step that ends with err.
+// StepHandler returns a handler that runs a [dedupe.Step] whose function returns err.
 func StepHandler(name string, err error) http.HandlerFunc {
 	return func(_ http.ResponseWriter, r *http.Request) {
 		_, _ = dedupe.Step(r.Context(), idemhttp.Operation(r), name, func(context.Context, string) (string, error) {
@@ -308,28 +310,28 @@ func StepHandler(name string, err error) http.HandlerFunc {
 	}
 }
 
-// EnqueueOutboxMessage adds an outbox message.
+// EnqueueOutboxMessage is a handler that adds a message to the operation's outbox.
 func EnqueueOutboxMessage(_ http.ResponseWriter, r *http.Request) {
 	if err := outbox.Send(r.Context(), idemhttp.Operation(r), dedupe.OutboxMessage{To: "charges"}); err != nil {
 		panic(err)
 	}
 }
 
-// PanickingHandler panics.
+// PanickingHandler is a handler that panics with [ErrDown].
 func PanickingHandler(http.ResponseWriter, *http.Request) { panic(ErrDown) }
 
 // FlushingHandler flushes the response.
 func FlushingHandler(w http.ResponseWriter, _ *http.Request) { w.(http.Flusher).Flush() }
 
-// HeaderSettingHandler sets a response header.
+// HeaderSettingHandler returns a handler that sets a response header.
 func HeaderSettingHandler(name, value string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { w.Header().Set(name, value) }
 }
 
-// EventStream makes the response a stream, which a flush sends at once.
+// EventStream marks the response as an event stream, so that flushing sends data to the client immediately.
 var EventStream = HeaderSettingHandler("Content-Type", "text/event-stream")
 
-// RespondingHandler writes a response.
+// RespondingHandler returns a handler that responds with the given status and body.
 func RespondingHandler(status int, body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(status)

@@ -14,8 +14,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// RunResponseTests tests the HTTP idempotency middleware on a store. For each way that a handler can end, it checks the
-// first response, the response to duplicates and the stored state. It uses real sockets and 64 clients at a time.
+// RunResponseTests tests the HTTP idempotency middleware against a store. For each possible handler outcome, it checks
+// the first response, the response to duplicates and the stored state. It uses real sockets and 64 concurrent clients.
 func RunResponseTests(t *testing.T, store store.Store) {
 	for _, o := range responseCases {
 		t.Run(o.name, func(t *testing.T) { o.test(New(t, store)) })
@@ -26,8 +26,7 @@ func RunResponseTests(t *testing.T, store store.Store) {
 	})
 }
 
-// A responseCase is a handler, with the responses to its first request and to later ones. In the names, "silence" means
-// that the handler writes no response, and "in doubt" that its call to the provider may have taken effect.
+// A responseCase pairs a handler with the expected responses to the first request and to later duplicates.
 type responseCase struct {
 	name         string
 	handler      HandlerSequence
@@ -153,8 +152,8 @@ func hijackingHandler(w http.ResponseWriter, _ *http.Request) {
 	_ = conn.Close()
 }
 
-// test races duplicates against the case's handler. It also checks that the same key with another body is rejected in
-// every state, that the key is echoed, and that replays are marked.
+// test sends concurrent duplicate requests to the case's handler. It also checks that reusing the key with a different
+// body is rejected in every state, that the response echoes the key, and that replayed responses are marked as such.
 func (c responseCase) test(r *Harness) {
 	proceed, ended := make(chan struct{}), make(chan struct{}, 4*concurrentClients)
 	h := r.ProtectedHandler(append(HandlerSequence{r.BlockingHandler(proceed)}, c.handler...)...)
@@ -163,7 +162,7 @@ func (c responseCase) test(r *Harness) {
 		h.ServeHTTP(w, req)
 	}))
 	first := r.raceDuplicates(proceed, c.first)
-	for range concurrentClients + 1 { // A hijacker's response arrives before its outcome is recorded.
+	for range concurrentClients + 1 { // A hijacked connection responds before the outcome is recorded.
 		<-ended
 	}
 	r.PostAndWantResponse("422 idempotency_key_reuse", WithBody(`{"cents":1}`))
@@ -184,13 +183,13 @@ func (c responseCase) test(r *Harness) {
 
 func testBadRequests(h *Harness) {
 	h.Listen(h.ProtectedHandler(RespondingHandler(201, ReceiptBody)))
-	h.StoreDown.Store(true) // Any claim would now give 503.
+	h.StoreDown.Store(true) // A request that attempts a claim now gets a 503.
 	h.wantAllResponses("403 tenant_missing", WithHeader("Account"))
 	h.wantAllResponses("400 idempotency_key_missing", WithKey())
 	h.wantAllResponses("400 idempotency_key_malformed", WithKey("a b"))
 	h.wantAllResponses("400 idempotency_key_malformed", WithKey("a", "a"))
 	h.wantAllResponses("400 created_at_malformed", WithHeader("Operation-Created-At", "yesterday"))
-	// A request that is too old to deduplicate needs only a read, and StoreDown fails only writes.
+	// Rejecting a request as too old to deduplicate takes only a read, and StoreDown affects only writes.
 	h.wantAllResponses("410 older_than_window", WithHeader("Operation-Created-At", "2001-01-01T00:00:00Z"))
 	h.wantAllResponses("503 store_unavailable retry")
 	h.WantStateAndRuns(store.StateAbsent, 0)

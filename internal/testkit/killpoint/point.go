@@ -1,7 +1,9 @@
-// Package killpoint kills its process with SIGKILL at a chosen point of a worker's flow, to test recovery.
+// Package killpoint tests crash recovery by killing the current process with SIGKILL at a chosen point in message
+// processing.
 //
-// The points are in wrappers around a worker's parts, so the library knows nothing of them. Name one in the environment
-// variable CLAIMONCE_KILL_AT, or its third occurrence as name:3.
+// Kill points are implemented by wrapping a worker's dependencies, so the library itself needs no hooks. To select one,
+// set the environment variable CLAIMONCE_KILL_AT to its name. Use name:3 to kill the process the third time that the
+// point is reached.
 package killpoint
 
 import (
@@ -12,14 +14,14 @@ import (
 	"sync"
 )
 
-// Env is the name of the environment variable.
+// Env is the name of the environment variable that selects the kill point.
 const Env = "CLAIMONCE_KILL_AT"
 
-// Point is a point of the flow of one message.
+// Point identifies a stage of message processing at which the process can be killed.
 type Point int
 
-// The points are in flow order; the last three belong to the reconciler. "After" means that a call took effect but its
-// caller dies before it learns so.
+// The kill points are listed in processing order; the last three are in the reconciler. At an "After" point, a call has
+// taken effect, but the process is killed before the caller sees the result.
 const (
 	BeforeClaim Point = iota + 1
 	AfterClaim
@@ -39,14 +41,14 @@ const (
 	none
 )
 
-var names = [none]string{ //nolint:gochecknoglobals // a table
+var names = [none]string{ //nolint:gochecknoglobals // read-only lookup table
 	"none", "before-claim", "after-claim", "before-handler", "before-step-start",
 	"before-effect", "after-effect", "before-completion",
 	"after-completion", "before-outbox-send", "after-outbox-send", "before-ack",
 	"after-ack", "before-lookup", "before-resolution", "after-resolution",
 }
 
-// String is the point's name.
+// String returns the name of the kill point.
 func (p Point) String() string {
 	if p <= 0 || p >= none {
 		return names[0]
@@ -54,7 +56,7 @@ func (p Point) String() string {
 	return names[p]
 }
 
-// All lists the points in their order.
+// All returns all kill points in processing order.
 func All() []Point {
 	var all []Point
 	for p := Point(1); p < none; p++ {
@@ -63,16 +65,16 @@ func All() []Point {
 	return all
 }
 
-// Killer waits for its point. The nil Killer never kills.
+// Killer kills the process when the selected kill point is reached. A nil Killer does nothing.
 type Killer struct {
 	killPoint Point
 
 	mu            sync.Mutex
-	remainingHits int                     // how often the point must still be reached
-	owners        map[string]stepProgress // of the attempts that this process has claimed
+	remainingHits int                     // the process is killed when this count reaches zero
+	owners        map[string]stepProgress // progress of each attempt claimed by this process, by lease owner
 }
 
-// FromEnv returns a Killer for the point named in [Env], or nil if it names none.
+// FromEnv returns a Killer for the kill point named in [Env], or nil if the variable is unset or empty.
 func FromEnv() (*Killer, error) {
 	value := os.Getenv(Env)
 	if value == "" {
@@ -98,7 +100,7 @@ func parseKillPoint(value string) (*Killer, error) {
 	return nil, fmt.Errorf("%s=%s: no such point; there are %s", Env, value, strings.Join(names[1:], " "))
 }
 
-// KillIfAt ends the process if this is the point.
+// KillIfAt kills the process if p is the selected kill point and has now been reached the configured number of times.
 func (k *Killer) KillIfAt(p Point) {
 	if k == nil || p != k.killPoint {
 		return
@@ -118,8 +120,8 @@ func killOwnProcess() {
 	if err == nil {
 		err = self.Kill()
 	}
-	if err != nil { // the process must not survive
+	if err != nil { // The process must exit even if the signal could not be sent.
 		panic(fmt.Sprintf("%s: the process cannot kill itself: %v", Env, err))
 	}
-	select {} // the signal is on its way
+	select {} // Block until the signal is delivered.
 }

@@ -18,8 +18,8 @@ import (
 // marks points before or after a call, and the Killer kills the process with SIGKILL at the point that the test has
 // chosen.
 
-// WrapStore puts points around the writes of records.
-// It embeds the whole store, so that none of its capabilities gets lost.
+// WrapStore adds kill points before and after record writes. The wrapper embeds the concrete store to preserve all of
+// its capabilities.
 func (k *Killer) WrapStore(s *dynamo.Store) store.Store {
 	if k == nil {
 		return s
@@ -63,9 +63,9 @@ func (k *Killer) writeWithKillPoints(next store.Record, swap func() (store.Recor
 	return current, err
 }
 
-// stepProgress is what a record says about an attempt's steps, its calls to the provider.
+// stepProgress summarizes the steps (provider calls) recorded for an attempt.
 type stepProgress struct {
-	runningStep string // the step that runs
+	runningStep string // name of the step in progress, if any
 	steps       int
 }
 
@@ -77,8 +77,9 @@ func stepProgressOf(rec store.Record) stepProgress {
 	return p
 }
 
-// pointsAroundWrite returns the kill points around a write, or 0 if it has none. Every write is a compare-and-swap, so
-// it infers the purpose from the new record: a claim, a step's start, a completion or a reconciler's resolution.
+// pointsAroundWrite returns the kill points before and after a write, or 0 where there is none. Because every write is
+// a compare-and-swap, it inspects the new record to tell whether the write claims an operation, starts a step,
+// completes an attempt or stores a reconciler's resolution.
 func (k *Killer) pointsAroundWrite(next store.Record) (before, after Point, _ error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -94,15 +95,16 @@ func (k *Killer) pointsAroundWrite(next store.Record) (before, after Point, _ er
 		return BeforeClaim, AfterClaim, nil
 	case now != was && now.runningStep != "":
 		k.owners[next.Lease.Owner] = now
-		return BeforeStepStart, 0, nil // The point after it is the one before the effect.
+		return BeforeStepStart, 0, nil // BeforeEffect serves as the kill point after this write.
 	case now != was && (k.killPoint == BeforeStepStart || k.killPoint == BeforeCompletion):
-		// A heartbeat would save the end of a step just before the kill, and the recovery would depend on chance.
+		// Block this lease renewal. It could persist a step's result just before the process is killed, which would
+		// make recovery nondeterministic.
 		return 0, 0, errHeldBack
 	}
 	return 0, 0, nil
 }
 
-// WrapSource puts points around the ack.
+// WrapSource adds kill points before and after each ack.
 func (k *Killer) WrapSource(s *sqs.Source) queue.Source {
 	if k == nil {
 		return s
@@ -127,7 +129,7 @@ func (s *killingSource) Settle(ctx context.Context, m *queue.Message, d queue.Se
 	return moved, err
 }
 
-// WrapTransport puts points around each payment, and before each lookup of one.
+// WrapTransport adds kill points before and after each payment request, and before each payment lookup.
 func (k *Killer) WrapTransport(t http.RoundTripper) http.RoundTripper {
 	if k == nil {
 		return t
@@ -151,7 +153,7 @@ func (t *killingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return res, err
 }
 
-// WrapSender puts points around the sending of messages.
+// WrapSender adds kill points before and after each outbox send.
 func (k *Killer) WrapSender(by store.Sender) store.Sender { return killingSender{by, k} }
 
 type killingSender struct {
@@ -166,7 +168,7 @@ func (s killingSender) Send(ctx context.Context, d store.OutboxBatch) error {
 	return err
 }
 
-// WrapHandler puts a point before the handler.
+// WrapHandler adds a kill point before the handler runs.
 func WrapHandler[T, R any](
 	k *Killer, f func(context.Context, *dedupe.Operation, T) (R, error),
 ) func(context.Context, *dedupe.Operation, T) (R, error) {

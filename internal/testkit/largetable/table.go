@@ -1,6 +1,6 @@
-// Package largetable makes a DynamoDB table of the emulator awstest look as if it held any number of completed records,
-// so that tests can measure the time and cost of scanning a huge table.
-// Use it in a synctest bubble: reading a page takes fake time, and the records take no memory.
+// Package largetable makes a DynamoDB table in the awstest emulator appear to hold any number of completed records, so
+// that tests can measure the time and cost of scanning a huge table. The records are generated on demand and use no
+// memory. Use the package in a synctest bubble, because it sleeps to simulate the latency of each page.
 package largetable
 
 import (
@@ -20,16 +20,16 @@ import (
 )
 
 const (
-	// TemplateID is the key of the record that [SyntheticTable.SetRecordCount] copies.
-	// Each copy has its own [SyntheticRecordID] wherever this text was.
+	// TemplateID is the key of the record that serves as the template for synthetic records; see
+	// [SyntheticTable.SetRecordCount]. Each copy replaces this string with its own [SyntheticRecordID].
 	TemplateID = "synthetic-template-00"
-	// RecordBytes is the size that each synthetic record is billed for. It was measured on a completed step.
+	// RecordBytes is the billed size of each synthetic record, as measured on a record with one completed step.
 	RecordBytes = 424
 
 	idPrefix      = "synthetic-"
 	pageBytes     = 1 << 20
 	readUnitBytes = 4 << 10
-	// A page takes from roundTripLatency, if it is empty, to fullPageLatency.
+	// Latency grows linearly from roundTripLatency for an empty page to fullPageLatency for a full one.
 	roundTripLatency = 5 * time.Millisecond
 	fullPageLatency  = 100 * time.Millisecond
 )
@@ -37,10 +37,10 @@ const (
 // SyntheticRecordID returns the key of the nth synthetic record.
 func SyntheticRecordID(n int64) string { return fmt.Sprintf("%s%011d", idPrefix, n) }
 
-// A SyntheticTable is an [http.RoundTripper] in front of awstest. Each segment of a Scan has its synthetic records
-// first, and then its real ones. A Scan with a projection is the reconciler's,
-// whose filter matches no completed record.
-// Any other Scan returns all of them, whatever its filter.
+// A SyntheticTable is an [http.RoundTripper] that intercepts requests to awstest. Each Scan segment returns its
+// synthetic records before its real ones. A Scan with a projection is assumed to come from the reconciler, which
+// filters out completed records, so it reads the synthetic records but returns none. Any other Scan returns all of
+// them, regardless of its filter.
 type SyntheticTable struct {
 	next http.RoundTripper
 
@@ -52,7 +52,7 @@ type SyntheticTable struct {
 	inFlight        int
 }
 
-// ScanUsage counts what scans have read of the synthetic records.
+// ScanUsage holds statistics about scans of the synthetic records.
 type ScanUsage struct {
 	Records     int64
 	ReadUnits   float64
@@ -62,8 +62,8 @@ type ScanUsage struct {
 // New returns a table without synthetic records. next is the transport of awstest's client.
 func New(next http.RoundTripper) *SyntheticTable { return &SyntheticTable{next: next} }
 
-// SetRecordCount sets the number of synthetic records. For scans of whole records, first complete an operation with the
-// key [TemplateID] through this transport.
+// SetRecordCount sets the number of synthetic records. If scans need to return full records, first create the template
+// by completing an operation with the key [TemplateID] through this transport.
 func (t *SyntheticTable) SetRecordCount(records int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -71,21 +71,21 @@ func (t *SyntheticTable) SetRecordCount(records int64) {
 	t.reportedRecords = records
 }
 
-// SetReportedSize makes DescribeTable give another size than the true one, until the next call of SetRecordCount.
+// SetReportedSize overrides the table size that DescribeTable reports, until the next call to SetRecordCount.
 func (t *SyntheticTable) SetReportedSize(records int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.reportedRecords = records
 }
 
-// Usage returns the totals so far.
+// Usage returns the scan statistics accumulated so far.
 func (t *SyntheticTable) Usage() ScanUsage {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.usage
 }
 
-// dynamoRequest holds the members of DynamoDB's requests that the table reads.
+// dynamoRequest holds the DynamoDB request fields that SyntheticTable needs.
 type dynamoRequest struct {
 	Item                          json.RawMessage
 	Segment, TotalSegments, Limit int64
@@ -186,7 +186,7 @@ func (t *SyntheticTable) scanRealRecords(r *http.Request, body []byte) (*http.Re
 	return t.forwardToEmulator(r, body)
 }
 
-// simulatePageRead bills a page, and takes its time.
+// simulatePageRead records the cost of reading a page and sleeps to simulate its latency.
 func (t *SyntheticTable) simulatePageRead(r *http.Request, records int64) error {
 	size := records * RecordBytes
 	t.mu.Lock()
@@ -204,7 +204,8 @@ func (t *SyntheticTable) simulatePageRead(r *http.Request, records int64) error 
 	return r.Context().Err()
 }
 
-// encodePage returns a Scan's response. Without a template, no record has passed the filter.
+// encodePage returns the JSON body of a Scan response. If template is nil, the page has no items, as if the filter had
+// excluded every record.
 func encodePage(template [][]byte, from, count int64) []byte {
 	var items [][]byte
 	for n := from; template != nil && n < from+count; n++ {

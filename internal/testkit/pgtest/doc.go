@@ -1,9 +1,10 @@
 // Package pgtest gives tests a real PostgreSQL server.
 //
-// The first call starts one server for the test binary, on a Unix socket. The server and its files go away when the
-// binary ends, even if it is killed. Each call of [NewSchemaURL] makes an empty schema, so tests can run in parallel.
-// The package does not import pgx, so that this module need not require it.
+// The first call starts a server on a Unix socket, which all tests in the binary share. The server is stopped and its
+// files are deleted when the binary exits, even if it is killed. Each call to [NewSchemaURL] creates an empty schema,
+// so tests can run in parallel. The package avoids importing pgx to keep it out of this module's dependencies.
 //
-// The server's programs must be on the PATH or where Debian puts them. Without them a test skips, or fails if CI=true.
-// Give such tests the build tag integration and "postgres" in their path, so that the CI job servers finds them.
+// The PostgreSQL binaries must be on the PATH or in Debian's default location. If they are missing, the test is
+// skipped, or fails if CI=true. Give these tests the "integration" build tag and a path that contains "postgres", so
+// that the "servers" CI job finds them.
 package pgtest

@@ -29,8 +29,8 @@ func NewSchemaURL(tb testing.TB) string {
 	return "postgres:///postgres?user=postgres&pool_max_conns=8&host=" + srv.dir + "&search_path=" + schema
 }
 
-// DumpSchema dumps the schema of a [NewSchemaURL], which may be in use.
-// restore puts the schema back as it was at that moment.
+// DumpSchema backs up a schema created by [NewSchemaURL] and returns a function that restores the backup. It is safe to
+// call while the schema is in use.
 func DumpSchema(tb testing.TB, address string) (restore func()) {
 	tb.Helper()
 	parsed, err := url.Parse(address)
@@ -61,8 +61,8 @@ func requireServer(tb testing.TB, err error) {
 	}
 }
 
-// StartWithScript runs a script that starts a server for one test, and returns the server's folder.
-// See runServerScript for what the script must do.
+// StartWithScript runs a script that starts a dedicated server for one test, and returns the server's directory. See
+// runServerScript for the requirements on the script.
 func StartWithScript(tb testing.TB, program, script, arg string) string {
 	tb.Helper()
 	srv, err := runServerScript(program, script, arg)
@@ -80,7 +80,7 @@ func OpenPool[P interface{ Close() }](tb testing.TB, open func(context.Context, 
 	return pool
 }
 
-// querier and execer are parts of a pgxpool.Pool.
+// querier and execer are the subsets of pgxpool.Pool's methods that this package uses.
 type querier[R any] interface {
 	QueryRow(ctx context.Context, query string, args ...any) R
 }
@@ -89,7 +89,7 @@ type execer[R any] interface {
 	Exec(ctx context.Context, statement string, args ...any) (R, error)
 }
 
-// MustExec runs statements that must succeed.
+// MustExec executes SQL statements and fails the test on error.
 func MustExec[R any](tb testing.TB, pool execer[R], statement string, args ...any) {
 	tb.Helper()
 	if _, err := pool.Exec(tb.Context(), statement, args...); err != nil {

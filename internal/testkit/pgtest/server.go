@@ -14,9 +14,9 @@ import (
 	"testing"
 )
 
-// This file starts throwaway PostgreSQL and PgBouncer servers. A shell script supervises each, and blocks on its
-// standard input. That pipe closes when this process ends, even by SIGKILL, and the script then stops the server and
-// deletes its files.
+// This file starts throwaway PostgreSQL and PgBouncer servers. Each server is supervised by a shell script that blocks
+// reading its standard input. When this process exits, even on SIGKILL, the pipe closes, and the script stops the
+// server and deletes its files.
 
 var (
 	sharedServer    = sync.OnceValues(startPostgres)
@@ -25,11 +25,11 @@ var (
 
 type server struct {
 	dir      string    // holds the data and the socket
-	lifeline io.Closer // the script's standard input; the garbage collector would close it if nothing held it
+	lifeline io.Closer // the script's stdin; this reference keeps the garbage collector from closing it
 }
 
-// scriptPrelude starts each script. The folder is not under TMPDIR,
-// because a socket's path has at most about 100 bytes.
+// scriptPrelude is prepended to every script. It uses /tmp rather than TMPDIR because Unix socket paths are limited to
+// about 100 bytes.
 const scriptPrelude = `
 trap '' INT HUP TERM PIPE
 dir=$(mktemp -d /tmp/pgtest.XXXXXX) || exit
@@ -49,13 +49,13 @@ fi
 "$1/pg_ctl" -D "$dir/data" -m immediate stop >/dev/null 2>&1
 `
 
-// Initdb is where Debian puts PostgreSQL's programs.
+// Initdb is a glob pattern that matches the initdb binary installed by Debian's PostgreSQL packages.
 const Initdb = "/usr/lib/postgresql/*/bin/initdb"
 
 func startPostgres() (server, error) { return runServerScript(Initdb, postgresScript, "") }
 
-// StartServer starts a server for a program that is no test. options are further arguments of the server, such as
-// "-c name=value". The server and its files go away when stop is called or the program ends.
+// StartServer starts a server for use outside of tests. options holds additional server arguments, such as "-c
+// name=value". The server is stopped and its files are deleted when stop is called or the program exits.
 func StartServer(options string) (address string, stop func(), err error) {
 	srv, err := runServerScript(Initdb, postgresScript, options)
 	if err != nil {
@@ -64,7 +64,7 @@ func StartServer(options string) (address string, stop func(), err error) {
 	return "postgres:///postgres?user=postgres&host=" + srv.dir, func() { _ = srv.lifeline.Close() }, nil
 }
 
-// findProgram looks for a program on the PATH first.
+// findProgram locates the program given by a glob pattern, preferring one with the same base name on the PATH.
 func findProgram(program string) (string, error) {
 	if path, err := exec.LookPath(filepath.Base(program)); err == nil {
 		return path, nil
@@ -76,15 +76,15 @@ func findProgram(program string) (string, error) {
 	return found[len(found)-1], nil
 }
 
-// runServerScript runs a script with the program's folder and arg.
-// The script must print its folder once the server is ready, and stop the server when its standard input ends.
+// runServerScript runs a shell script with the program's directory as $1 and arg as $2. The script must print $dir once
+// the server is ready, and stop the server when its standard input is closed.
 func runServerScript(program, script, arg string) (server, error) {
 	path, err := findProgram(program)
 	if err != nil {
 		return server{}, err
 	}
 	args := []string{"sh", "-c", scriptPrelude + script, "pgtest", filepath.Dir(path), arg}
-	if os.Geteuid() == 0 { // PostgreSQL will not run as root, so it runs as nobody.
+	if os.Geteuid() == 0 { // PostgreSQL refuses to run as root, so switch to the user "nobody".
 		args = append([]string{"setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"}, args...)
 	}
 	var output bytes.Buffer
@@ -125,14 +125,14 @@ read -r _
 kill -9 $!
 `
 
-// PgBouncerURL is [NewSchemaURL] behind a real PgBouncer in transaction mode. Begin the test with basetest.SkipIfShort,
-// because only the nightly run installs PgBouncer.
+// PgBouncerURL is like [NewSchemaURL], but the URL connects through a real PgBouncer in transaction mode. Begin the
+// test with basetest.SkipIfShort, because only the nightly run installs PgBouncer.
 func PgBouncerURL(tb testing.TB) string {
 	tb.Helper()
 	return StartPgBouncer(tb, NewSchemaURL(tb))
 }
 
-// StartPgBouncer is [PgBouncerURL] for a server of your choice.
+// StartPgBouncer is like [PgBouncerURL], but proxies the server at the given address.
 func StartPgBouncer(tb testing.TB, address string) string {
 	tb.Helper()
 	parsed, err := url.Parse(address)

@@ -1,5 +1,5 @@
-// Package sharedtable creates a DynamoDB table that another program already uses, and checks that its items come out
-// unchanged.
+// Package sharedtable simulates a DynamoDB table that is shared with another application, and checks that the other
+// application's items are left unchanged.
 package sharedtable
 
 import (
@@ -21,12 +21,14 @@ type Layout struct{ PartitionKey, SortKey, TTL string }
 // SingleTable is the usual layout of a single-table design.
 func SingleTable() Layout { return Layout{PartitionKey: "PK", SortKey: "SK", TTL: "TTL"} }
 
-// Lookalike is the partition key of a foreign item. It also is the id of key 780, operation 456 and tenant 2.
+// Lookalike is the partition key of another application's item. It deliberately collides with the store ID for tenant
+// "2", operation "456" and key "780".
 const Lookalike = "1:23:456780"
 
 type item = map[string]types.AttributeValue
 
-// A Table has no index, and some foreign items that look as much like records as they can.
+// A Table is a DynamoDB table with no secondary index. It is seeded with another application's items, which are
+// designed to be mistaken for claimonce records.
 type Table struct {
 	client  *dynamodb.Client
 	name    string
@@ -61,7 +63,7 @@ func Create(ctx context.Context, client *dynamodb.Client, name string, l Layout)
 	return t, err
 }
 
-// CheckUnchanged returns an error for each foreign item that has changed or is gone.
+// CheckUnchanged returns an error if any of the other application's items was modified or deleted.
 func (t *Table) CheckUnchanged(ctx context.Context) error {
 	var errs []error
 	for i, want := range t.foreign {

@@ -15,13 +15,13 @@ import (
 
 // A Process is a started child process. All methods except ReadLine are safe for concurrent use.
 //
-// The child is not reaped before the first call of Done, Wait, Kill or WasKilled. Until then its process ID cannot be
+// The child is not reaped before the first call to Done, Wait, Kill or WasKilled. Until then its process ID cannot be
 // reused, and its output stays readable. Reaping closes Stdin and Stdout, so read the output first.
 type Process struct {
 	// Stdin is the child's standard input. It also closes if the parent crashes, so a child can use EOF to exit.
 	Stdin io.WriteCloser
-	// Stdout is the child's standard output, or nil if the command has its own. The child blocks while the pipe is
-	// full, so set the command's Stdout if the child prints much that nobody reads.
+	// Stdout is the child's standard output, or nil if cmd.Stdout was already set. The child blocks when the pipe is
+	// full, so set cmd.Stdout if the child produces a lot of output that you don't read.
 	Stdout *bufio.Reader
 
 	cmd      *exec.Cmd
@@ -50,7 +50,8 @@ func Start(cmd *exec.Cmd) (*Process, error) {
 	return p, nil
 }
 
-// TB is the part of testing.TB that [StartInTest] needs. Programs use this package too, and must not import testing.
+// TB is the subset of testing.TB that [StartInTest] needs. It exists so that non-test programs can use this package
+// without importing testing.
 type TB interface {
 	Helper()
 	Fatal(args ...any)
@@ -59,7 +60,7 @@ type TB interface {
 }
 
 // StartInTest starts cmd or fails the test. The test's cleanup kills the child and waits for it.
-// The child's standard error goes to the test's log, unless cmd has its own.
+// The child's standard error goes to the test's log, unless cmd.Stderr is already set.
 func StartInTest(t TB, cmd *exec.Cmd) *Process {
 	t.Helper()
 	if cmd.Stderr == nil {
@@ -73,7 +74,8 @@ func StartInTest(t TB, cmd *exec.Cmd) *Process {
 	return p
 }
 
-// ReadLine waits for the next line of Stdout, and trims its white space. It fails if the child exits first.
+// ReadLine waits for the next line of Stdout and returns it without surrounding whitespace. It returns an error if the
+// child exits first.
 func (p *Process) ReadLine() (string, error) {
 	line, err := p.Stdout.ReadString('\n')
 	return strings.TrimSpace(line), err
@@ -82,7 +84,7 @@ func (p *Process) ReadLine() (string, error) {
 // PID returns the child's process ID.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Signal sends a signal, such as SIGTERM, SIGSTOP or SIGCONT. It does not wait for the effect.
+// Signal sends the child a signal, such as SIGTERM, SIGSTOP or SIGCONT, without waiting for it to take effect.
 func (p *Process) Signal(sig os.Signal) error { return p.cmd.Process.Signal(sig) }
 
 // Done returns a channel that is closed when the child has exited.
@@ -108,7 +110,7 @@ func (p *Process) Kill() {
 	<-p.Done()
 }
 
-// WasKilled waits for the child to exit, and reports whether SIGKILL ended it.
+// WasKilled waits for the child to exit and reports whether it was terminated by SIGKILL.
 func (p *Process) WasKilled() bool {
 	<-p.Done()
 	status, ok := p.cmd.ProcessState.Sys().(syscall.WaitStatus)

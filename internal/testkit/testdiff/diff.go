@@ -9,10 +9,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// Diff returns "" if got and want are deeply equal, and otherwise a diff that begins with its legend.
+// Diff returns "" if got and want are deeply equal, and otherwise a diff prefixed with "(-got +want)".
 //
-// [reflect.DeepEqual] decides, and go-cmp explains. By itself, go-cmp would call [time.Time.Equal], and so accept a
-// stored time that is not in UTC or has a monotonic reading. It is also too slow for each step of a fuzz test.
+// It tests equality with [reflect.DeepEqual] and uses go-cmp only to format the diff. On its own, go-cmp would call
+// [time.Time.Equal] and therefore accept a stored time that is not in UTC or has a monotonic clock reading. go-cmp is
+// also too slow to run at every step of a fuzz test.
 func Diff[T any](got, want T) string {
 	if reflect.DeepEqual(got, want) {
 		return ""

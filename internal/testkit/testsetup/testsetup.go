@@ -1,4 +1,4 @@
-// Package testsetup holds the setup that tests and demonstrations share: queues, tables and short delays.
+// Package testsetup provides helpers that tests and demos use to create queues and tables and to shorten timeouts.
 package testsetup
 
 import (
@@ -27,10 +27,11 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// RunningLine is printed once a worker runs and can shut down cleanly on SIGTERM.
+// RunningLine is printed once a worker has started and can shut down cleanly on SIGTERM.
 const RunningLine = "running"
 
-// RunUntilSignal is the main function of a program that runs until it is done or told to stop.
+// RunUntilSignal implements a program's main function. It calls run with a context that is canceled on SIGINT or
+// SIGTERM, and exits with a nonzero status if run fails.
 func RunUntilSignal(name string, run func(ctx context.Context, args []string, stdout, stderr io.Writer) error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -43,7 +44,8 @@ func RunUntilSignal(name string, run func(ctx context.Context, args []string, st
 	}
 }
 
-// MakeQueues makes a queue with dead letters and short visibility, and one for outbox messages.
+// MakeQueues creates a work queue with a short visibility timeout, its dead-letter queue, and a queue for outbox
+// messages.
 func MakeQueues(
 	ctx context.Context, client *awssqs.Client, name, replies string,
 ) (queueURL, repliesURL string, err error) {
@@ -76,7 +78,7 @@ func MakeQueues(
 	return queueURL, repliesURL, err
 }
 
-// CreateApplicationTable makes a table of the application's own, with a key named id.
+// CreateApplicationTable creates a table for application data, with a partition key named "id".
 func CreateApplicationTable(ctx context.Context, client *dynamodb.Client, name string) error {
 	_, err := client.CreateTable(ctx, &dynamodb.CreateTableInput{
 		TableName: &name, BillingMode: ddb.BillingModePayPerRequest,
@@ -94,7 +96,7 @@ func CreateApplicationTable(ctx context.Context, client *dynamodb.Client, name s
 // ProducerMessage is a request as a producer would send it.
 type ProducerMessage struct{ Key, Body string }
 
-// SendAsProducer sends as a producer would.
+// SendAsProducer sends m to the queue with the key and creation time attributes that a producer would set.
 func SendAsProducer(ctx context.Context, client *awssqs.Client, url string, m ProducerMessage) error {
 	text := func(s string) types.MessageAttributeValue {
 		return types.MessageAttributeValue{DataType: aws.String("String"), StringValue: aws.String(s)}
@@ -109,7 +111,7 @@ func SendAsProducer(ctx context.Context, client *awssqs.Client, url string, m Pr
 	return err
 }
 
-// ShortenTimeouts shortens a worker's minutes to seconds.
+// ShortenTimeouts returns a copy of cfg with its timeouts and delays reduced from minutes to seconds.
 func ShortenTimeouts(cfg consumer.Config) consumer.Config {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.Backoff = 200 * time.Millisecond
@@ -120,7 +122,7 @@ func ShortenTimeouts(cfg consumer.Config) consumer.Config {
 	return cfg
 }
 
-// ShortenLease shortens the lease to seconds.
+// ShortenLease returns a copy of l with a three-second lease and correspondingly short timeouts.
 func ShortenLease(l dedupe.Config) dedupe.Config {
 	l.Lease = 3 * time.Second
 	l.MaxClockSkew = 2 * time.Second

@@ -9,13 +9,13 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// An EventCounter adds up the events of one worker.
+// An EventCounter tallies the events emitted by one worker.
 type EventCounter struct {
 	mu     sync.Mutex
 	events []consumer.Event
 }
 
-// DeliveryOutcomeCounts are numbers of deliveries. A message that comes back is counted each time.
+// DeliveryOutcomeCounts holds the number of deliveries with each outcome. Each redelivery is counted separately.
 type DeliveryOutcomeCounts struct {
 	Nacked, Ran, Panicked, Requeued, TooOld, RateLimited, OutboxSent, OutboxFailed int
 
@@ -30,7 +30,7 @@ func (c *EventCounter) Observe(_ context.Context, e consumer.Event) {
 	c.events = append(c.events, e)
 }
 
-// Counts adds up the events so far.
+// Counts returns the totals for the events observed so far.
 func (c *EventCounter) Counts() DeliveryOutcomeCounts {
 	c.mu.Lock()
 	defer c.mu.Unlock()

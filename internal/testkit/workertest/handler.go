@@ -12,10 +12,10 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 )
 
-// A Handler is what a harness runs for each message.
+// A Handler is the function that a [Harness] calls for each message.
 type Handler = func(context.Context, *dedupe.Operation, OrderPayload) (string, error)
 
-// SlowHandler returns a handler that succeeds after d, unless its context ends first.
+// SlowHandler returns a handler that succeeds after d, unless its context is done first.
 func SlowHandler(d time.Duration) Handler {
 	return func(ctx context.Context, _ *dedupe.Operation, _ OrderPayload) (string, error) {
 		return "done", SleepContext(ctx, d)
@@ -42,7 +42,8 @@ func SingleStepHandler(h Handler) Handler {
 	}
 }
 
-// ProviderWithOutage is a provider that is unavailable for a time, and always for keys that begin with "bad".
+// ProviderWithOutage is a fake provider with a temporary outage. Calls for keys that begin with "bad" continue to fail
+// after the outage ends.
 type ProviderWithOutage struct {
 	harness   *Harness
 	outageEnd time.Time
@@ -52,11 +53,11 @@ type ProviderWithOutage struct {
 	Paid        []string
 }
 
-// StartProviderOutage makes the handler call a provider that is down for a time.
+// StartProviderOutage installs a handler whose provider is unavailable for the given duration.
 func (h *Harness) StartProviderOutage(lasts time.Duration) *ProviderWithOutage {
 	o := &ProviderWithOutage{harness: h, outageEnd: time.Now().Add(lasts)}
 	h.Config.Recovery = dedupetest.RecoveryWithoutLookups()
-	h.Config.Dedupe.MaxAttempts = 0 // the default, in place of the harness's
+	h.Config.Dedupe.MaxAttempts = 0 // Use the library's default instead of the harness's limit.
 	pay := func(op *dedupe.Operation) (string, error) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
@@ -76,7 +77,8 @@ func (h *Harness) StartProviderOutage(lasts time.Duration) *ProviderWithOutage {
 	return o
 }
 
-// WantRecovery waits for the end of the outage. Work must go on within 15 s, and be done soon after.
+// WantRecovery waits for the outage to end, then checks that payments resume within 15 seconds and finish within
+// another minute. At most maxCalls provider calls may have failed.
 func (o *ProviderWithOutage) WantRecovery(payments, maxCalls int) {
 	o.harness.T.Helper()
 	AdvanceFakeTime(time.Until(o.outageEnd) + 15*time.Second)
@@ -90,7 +92,7 @@ func (o *ProviderWithOutage) WantRecovery(payments, maxCalls int) {
 	}
 }
 
-// PaidAndFailedCounts returns the numbers of payments and of failed calls.
+// PaidAndFailedCounts returns the number of payments and the number of failed provider calls.
 func (o *ProviderWithOutage) PaidAndFailedCounts() (paid, unavailable int) {
 	synctest.Wait()
 	o.mu.Lock()
@@ -98,17 +100,18 @@ func (o *ProviderWithOutage) PaidAndFailedCounts() (paid, unavailable int) {
 	return len(o.Paid), o.unavailable
 }
 
-// LongStopTimeout is how long a stopping worker tries to write an outcome while calls fail at random.
-// In the usual five seconds all tries may fail, and the next worker would rightly repeat the work.
+// LongStopTimeout is the time allowed for recording an outcome during shutdown in tests that inject random failures.
+// With the default of five seconds, every retry could fail, and the next worker would legitimately repeat the work.
 const LongStopTimeout = time.Minute
 
-// UseLookup makes the worker call find for the step of [SingleStepHandler], 30 s after a lease has ended.
+// UseLookup configures find as the lookup function for the step in [SingleStepHandler]. The worker calls it 30 seconds
+// after the lease ends.
 func (h *Harness) UseLookup(find reconcile.LookupFunc) {
 	h.Config.Recovery = reconcile.Lookup(10*time.Second, reconcile.Step("pay", find)) // MaxClockSkew adds 20 s.
 	dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).ScanSegments = 2                    // The table is small.
 }
 
-// FixedLookup returns a lookup function that always gives the same result.
+// FixedLookup returns a lookup function that always returns the same result.
 func FixedLookup(found bool, err error) reconcile.LookupFunc {
 	return func(context.Context, reconcile.Query) (string, bool, error) { return "found", found, err }
 }

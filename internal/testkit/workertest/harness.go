@@ -1,5 +1,4 @@
-// Package workertest holds the harness and the fakes that the tests of consumer,
-// consumer/internal/worker and tests/e2e share.
+// Package workertest provides the test harness and fakes shared by consumer, consumer/internal/worker and tests/e2e.
 package workertest
 
 import (
@@ -19,18 +18,18 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Operation is the name of the work in these tests.
+// Operation is the default operation name in tests.
 const Operation = "pay"
 
-// KeyOf returns the key of the operation with this id.
+// KeyOf returns the operation key for the given ID.
 func KeyOf(id string) dedupe.Key { return dedupe.Key{Operation: Operation, ID: id} }
 
-// OrderPayload is the payload of most messages.
+// OrderPayload is the payload of most test messages.
 type OrderPayload struct {
 	Amount int `json:"amount"`
 }
 
-// A Harness is a queue, a store and a consumer between them. Its handler counts its runs. Make it in a synctest bubble.
+// A Harness connects a consumer to a fake queue and store, and counts handler runs. Create it in a synctest bubble.
 //
 //	r := workertest.NewHarness(t)
 //	r.Handle = workertest.SlowHandler(time.Second)
@@ -45,7 +44,7 @@ type Harness struct {
 	Config    consumer.Config
 	Source    queue.Source // default: Queue
 
-	// Open, if set, gives each worker its source and its store.
+	// Open, if set, is called to create the source and store for each worker.
 	Open func() (queue.Source, store.Store)
 
 	Handle Handler
@@ -59,7 +58,7 @@ type Harness struct {
 	counters      map[*consumer.Consumer]*EventCounter
 }
 
-// NewHarness returns a harness under AtLeastOnce, whose handler succeeds.
+// NewHarness returns a harness with AtLeastOnce recovery and a handler that always succeeds.
 func NewHarness(t *testing.T) *Harness {
 	t.Helper()
 	h := &Harness{
@@ -68,12 +67,12 @@ func NewHarness(t *testing.T) *Harness {
 	h.counters = map[*consumer.Consumer]*EventCounter{}
 	h.Store.journal = h.Queue.Journal
 	h.Config.Recovery = dedupe.AtLeastOnce()
-	h.Config.Dedupe.MaxAttempts = 5 // The default would keep a failing operation going for hours.
+	h.Config.Dedupe.MaxAttempts = 5 // With the default, a failing operation would be retried for hours.
 	h.Handle = func(context.Context, *dedupe.Operation, OrderPayload) (string, error) { return "done", nil }
 	return h
 }
 
-// NewConsumer builds a worker. All workers of a harness belong to one service.
+// NewConsumer creates a worker. All workers created by a harness act as replicas of the same service.
 func (h *Harness) NewConsumer() *consumer.Consumer {
 	h.T.Helper()
 	src, records := h.Source, store.Store(h.Store)
@@ -108,7 +107,8 @@ func (h *Harness) NewConsumer() *consumer.Consumer {
 	return w
 }
 
-// NewConsumer is [consumer.New] for a config that lacks its first four settings. It logs only if cfg has a logger.
+// NewConsumer sets the operation, source, store and handler in cfg and calls [consumer.New]. Logs are discarded unless
+// cfg has a logger.
 func NewConsumer(
 	operation string, source queue.Source, records store.Store, h consumer.Handler, cfg consumer.Config,
 ) (*consumer.Consumer, error) {
@@ -120,13 +120,13 @@ func NewConsumer(
 	return consumer.New(cfg)
 }
 
-// CountAndHandle counts the run, and calls Handle.
+// CountAndHandle records a handler run and calls h.Handle.
 func (h *Harness) CountAndHandle(ctx context.Context, op *dedupe.Operation, o OrderPayload) (string, error) {
 	defer h.countRun(op.Key().ID)()
 	return h.Handle(ctx, op, o)
 }
 
-// SetCallHandler makes f the handler, as a [consumer.Call] whose runs are counted.
+// SetCallHandler installs f as a [consumer.Call] handler and counts its runs.
 func (h *Harness) SetCallHandler(f func(ctx context.Context, key string, o OrderPayload) (string, error)) {
 	h.Config.Handler = consumer.Call(func(ctx context.Context, key string, o OrderPayload) (string, error) {
 		defer h.countRun(consumer.KeyFromContext(ctx).ID)()
@@ -134,7 +134,7 @@ func (h *Harness) SetCallHandler(f func(ctx context.Context, key string, o Order
 	})
 }
 
-// SetJobHandler makes f the handler, as a [consumer.Job] whose runs are counted.
+// SetJobHandler installs f as a [consumer.Job] handler and counts its runs.
 func (h *Harness) SetJobHandler(f func(ctx context.Context, o OrderPayload) error) {
 	h.Config.Handler = consumer.Job(func(ctx context.Context, o OrderPayload) error {
 		defer h.countRun(consumer.KeyFromContext(ctx).ID)()
@@ -142,7 +142,7 @@ func (h *Harness) SetJobHandler(f func(ctx context.Context, o OrderPayload) erro
 	})
 }
 
-// countRun notes that a run begins.
+// countRun records the start of a handler run and returns a function that records its end.
 func (h *Harness) countRun(id string) (end func()) {
 	h.Mu.Lock()
 	h.runs[id]++
@@ -158,21 +158,21 @@ func (h *Harness) countRun(id string) (end func()) {
 	}
 }
 
-// RunCount returns how often the handler has run for an id.
+// RunCount returns the number of times the handler has run for the given operation ID.
 func (h *Harness) RunCount(id string) int {
 	h.Mu.Lock()
 	defer h.Mu.Unlock()
 	return h.runs[id]
 }
 
-// IDsInRunOrder returns the ids of all runs, in the order of their starts.
+// IDsInRunOrder returns the operation ID of every handler run, in the order the runs started.
 func (h *Harness) IDsInRunOrder() []string {
 	h.Mu.Lock()
 	defer h.Mu.Unlock()
 	return slices.Clone(h.startedKeys)
 }
 
-// EventsFor returns the events of the message with this id.
+// EventsFor returns the events emitted for the given message ID.
 func (h *Harness) EventsFor(id string) []consumer.Event {
 	h.Mu.Lock()
 	defer h.Mu.Unlock()
@@ -185,7 +185,7 @@ func (h *Harness) EventsFor(id string) []consumer.Event {
 	return es
 }
 
-// FirstEvent returns the first event of a message.
+// FirstEvent returns the first event emitted for the given message ID, and fails the test if there is none.
 func (h *Harness) FirstEvent(id string) consumer.Event {
 	h.T.Helper()
 	es := h.EventsFor(id)
@@ -206,7 +206,7 @@ type RunningWorker struct {
 	endedAt time.Time
 }
 
-// StartWorker runs a new worker until [RunningWorker.Stop].
+// StartWorker creates a worker and runs it in the background until [RunningWorker.Stop] is called.
 func (h *Harness) StartWorker() *RunningWorker {
 	h.T.Helper()
 	w := StartWorker(h.T, h.NewConsumer())
@@ -216,7 +216,7 @@ func (h *Harness) StartWorker() *RunningWorker {
 	return w
 }
 
-// StartWorker runs c until [RunningWorker.Stop].
+// StartWorker runs c in the background until [RunningWorker.Stop] is called.
 func StartWorker(t *testing.T, c *consumer.Consumer) *RunningWorker {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
@@ -229,7 +229,7 @@ func StartWorker(t *testing.T, c *consumer.Consumer) *RunningWorker {
 	return w
 }
 
-// Stop stops the worker, and returns how long that took.
+// Stop shuts down the worker and returns how long the shutdown took.
 func (w *RunningWorker) Stop() time.Duration {
 	w.t.Helper()
 	asked := time.Now()
@@ -240,7 +240,7 @@ func (w *RunningWorker) Stop() time.Duration {
 	return w.endedAt.Sub(asked)
 }
 
-// RunWorkerFor runs one worker for a time.
+// RunWorkerFor starts a worker, advances the fake clock by d, and stops the worker.
 func (h *Harness) RunWorkerFor(d time.Duration) {
 	h.T.Helper()
 	w := h.StartWorker()
@@ -256,7 +256,7 @@ func (h *Harness) WantNoHandlerRuns() {
 	}
 }
 
-// WantNoRunsOrStoreCalls checks that no handler ran, and that the store got no call.
+// WantNoRunsOrStoreCalls checks that neither the handler nor the store was called.
 func (h *Harness) WantNoRunsOrStoreCalls() {
 	h.T.Helper()
 	h.WantNoHandlerRuns()
@@ -265,7 +265,7 @@ func (h *Harness) WantNoRunsOrStoreCalls() {
 	}
 }
 
-// WantRuns checks how often the handler ran for an id.
+// WantRuns checks the number of times the handler ran for the given operation ID.
 func (h *Harness) WantRuns(id string, want int) {
 	h.T.Helper()
 	if got := h.RunCount(id); got != want {
@@ -273,7 +273,7 @@ func (h *Harness) WantRuns(id string, want int) {
 	}
 }
 
-// WantState checks a record's state, once the workers have done what is due at this instant.
+// WantState waits until all worker goroutines are blocked, then checks the state of a record.
 func (h *Harness) WantState(id string, want store.State) {
 	h.T.Helper()
 	synctest.Wait()
@@ -293,7 +293,7 @@ func (h *Harness) WantQueueEmpty() {
 	}
 }
 
-// WantDeadLetter checks that a message is a dead letter with this reason.
+// WantDeadLetter checks that a message was dead-lettered with the given reason.
 func (h *Harness) WantDeadLetter(id, reason string) DeadLetter {
 	h.T.Helper()
 	for _, d := range h.Queue.DeadLetters() {

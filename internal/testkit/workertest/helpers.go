@@ -21,7 +21,7 @@ func FilterByPrefix(all []string, prefix string) []string {
 	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return !strings.HasPrefix(s, prefix) })
 }
 
-// LoadRecord is the record as an operator looks at it before deciding.
+// LoadRecord returns the current record for key, as an operator would load it before making a decision.
 func LoadRecord(t *testing.T, client *dedupe.Client, key dedupe.Key) store.Record {
 	t.Helper()
 	rec, err := engine.FromClient(client).Load(t.Context(), key)
@@ -31,7 +31,7 @@ func LoadRecord(t *testing.T, client *dedupe.Client, key dedupe.Key) store.Recor
 	return rec
 }
 
-// CallOrderLog is the order in which things happened.
+// CallOrderLog records queue, store and handler calls so that tests can check their order.
 type CallOrderLog struct {
 	mu    sync.Mutex
 	lines []string
@@ -51,21 +51,21 @@ func (l *CallOrderLog) All() []string {
 	return slices.Clone(l.lines)
 }
 
-// ErrInjected is the error of a scripted fault.
+// ErrInjected is the error returned by injected faults.
 var ErrInjected = errors.New("broken by the test")
 
-// SeededRand decides what fails. It is used by many goroutines.
+// SeededRand is a seeded random number generator for fault injection. It is safe for concurrent use.
 type SeededRand struct {
 	mu  sync.Mutex
 	rng *rand.Rand
 }
 
-// NewSeededRand returns a Rand with a fixed seed.
+// NewSeededRand returns a generator initialized with the given seed.
 func NewSeededRand(seed uint64) *SeededRand {
 	return &SeededRand{rng: rand.New(rand.NewPCG(seed, 1))} //nolint:gosec // A test must be repeatable.
 }
 
-// Chance returns true with this probability.
+// Chance returns true with the given probability.
 func (r *SeededRand) Chance(chance float64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -79,7 +79,7 @@ func (r *SeededRand) DurationBelow(limit time.Duration) time.Duration {
 	return time.Duration(r.rng.Int64N(int64(limit)))
 }
 
-// SleepContext waits for d, or for the end of ctx.
+// SleepContext sleeps for d or until ctx is done, whichever comes first.
 func SleepContext(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
@@ -89,12 +89,12 @@ func SleepContext(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// ErrUnclassified is a handler's error without a classification.
+// ErrUnclassified is a plain handler error that is not wrapped by a classifier such as [dedupe.Permanent].
 var ErrUnclassified = errors.New("connection reset")
 
 // AdvanceFakeTime sleeps for d on the fake clock of a testing/synctest bubble.
 func AdvanceFakeTime(d time.Duration) {
-	if d > 0 { // In a bubble, timers that are due at once can crash the race detector.
+	if d > 0 { // In a synctest bubble, a timer that fires immediately can crash the race detector.
 		<-time.After(d)
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// MessagesInGroup returns one message of a group for each id.
+// MessagesInGroup returns one message per ID, all in the given message group.
 func MessagesInGroup(group string, ids ...string) []queue.Message {
 	var ms []queue.Message
 	for _, id := range ids {
@@ -26,7 +26,7 @@ func MessagesInGroup(group string, ids ...string) []queue.Message {
 	return ms
 }
 
-// TenantMessage returns a message with the attribute Tenant.
+// TenantMessage returns a message with its Tenant attribute set.
 func TenantMessage(tenant, key string) queue.Message {
 	m := NewMessage(key, `{"amount":1}`)
 	m.Attributes = append(m.Attributes, MessageAttribute("Tenant", tenant))
@@ -70,12 +70,12 @@ func NewMessage(key, body string) queue.Message {
 	}
 }
 
-// MessageAttribute returns an attribute.
+// MessageAttribute returns a message attribute with the given name and value.
 func MessageAttribute(name, value string) queue.Attribute {
 	return queue.Attribute{Name: name, Value: []byte(value)}
 }
 
-// WithMessageGroup puts m into a group.
+// WithMessageGroup returns a copy of m that belongs to the given message group.
 func WithMessageGroup(group string, m queue.Message) queue.Message {
 	m.Group = group
 	return m
@@ -86,16 +86,17 @@ func AttributeReplacer(as ...queue.Attribute) func(*queue.Message) {
 	return func(m *queue.Message) { m.Attributes = as }
 }
 
-// No log, error or event may contain these.
+// Sensitive values that must never appear in a log, error or event.
 const (
 	SecretKey  = "jane@example.com-4242"
-	SecretCard = "4000056655665556" // too long for a goroutine number, an address or a hash to contain by chance
+	SecretCard = "4000056655665556" // too long to appear by chance in a goroutine ID, address or hash
 )
 
 // SecretBody is a body that contains [SecretCard].
 const SecretBody = `{"amount":1,"card":"` + SecretCard + `"}`
 
-// SendMany sends the keys prefix0, prefix1 and so on. If the worker has tenants, prefix is also their tenant.
+// SendMany sends n messages with the keys prefix0, prefix1 and so on. If Config.Tenant is set, it also uses prefix as
+// their tenant.
 func (h *Harness) SendMany(prefix string, n int) {
 	for i := range n {
 		if key := fmt.Sprint(prefix, i); reflect.ValueOf(h.Config.Tenant).IsZero() {
@@ -106,7 +107,7 @@ func (h *Harness) SendMany(prefix string, n int) {
 	}
 }
 
-// A RecordingSender keeps its messages, and can be made to fail.
+// A RecordingSender is a fake outbox sender that records the batches it is given. Set Fail to inject errors.
 type RecordingSender struct {
 	mu    sync.Mutex
 	Sent  []store.OutboxBatch
@@ -145,7 +146,7 @@ func (s *RecordingSender) SentIDs() (ids []string) {
 	return ids
 }
 
-// ReplyingHandler is a handler that sends one message.
+// ReplyingHandler is a handler that sends one outbox message.
 func ReplyingHandler(ctx context.Context, op *dedupe.Operation, _ OrderPayload) (string, error) {
 	return "done", outbox.Send(ctx, op, dedupe.OutboxMessage{To: "replies", Body: []byte("paid")})
 }

@@ -11,19 +11,19 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A Queue is a broker in memory, with visibility timeouts, groups, delays and dead letters. Set Faults to make its
-// calls fail. In a testing/synctest bubble it runs on fake time.
+// A Queue is an in-memory broker that supports visibility timeouts, message groups, delays and dead letters. Set Faults
+// to make its calls fail. In a testing/synctest bubble it uses the fake clock.
 type Queue struct {
 	Visibility      time.Duration
-	NoGroupBlocking bool // hands out a group's later messages while an earlier one is held, as Kafka does
-	Shared          bool // says that workers compete for its messages, as on SQS
-	MaxReceives     int  // what a Shared queue says that its limit is; default 100. It does not enforce it.
+	NoGroupBlocking bool // deliver a group's later messages while an earlier one is in flight, as Kafka does
+	Shared          bool // whether workers compete for messages, as on SQS
+	MaxReceives     int  // the receive limit that a Shared queue reports but does not enforce; default 100
 	Journal         *CallOrderLog
 	Faults          QueueFaultHooks
 
 	Mu          sync.Mutex
 	Entries     []*QueueEntry
-	changed     chan struct{} // closed and replaced when something may have become visible
+	changed     chan struct{} // closed and replaced when a message may have become visible
 	deadLetters []DeadLetter
 	calls       map[string]int
 	inFlight    int
@@ -31,15 +31,16 @@ type Queue struct {
 	Closed      bool
 }
 
-// QueueFaultHooks run before a call does anything. A nil function means no fault.
+// QueueFaultHooks injects faults into a [Queue]. Each hook runs before the corresponding call takes effect. Nil hooks
+// are ignored.
 type QueueFaultHooks struct {
 	Receive                    func(call int) error
 	Ack, Nack, Extend          func(m *queue.Message) error
 	DeadLetter                 func(m *queue.Message) error
 	Close                      func() error
-	LateMessages               func() []*queue.Message // the messages that Receive returns after its context has ended
+	LateMessages               func() []*queue.Message // messages for Receive to return after its context is done
 	ExtendHangs                func() bool
-	ExtendLatency, NackLatency time.Duration // how long Extend waits before its effect, and Nack after it
+	ExtendLatency, NackLatency time.Duration // delay before Extend takes effect, and after Nack does
 }
 
 // QueueEntry is a message in the queue.
@@ -50,7 +51,7 @@ type QueueEntry struct {
 	handle       int
 	inFlight     bool
 	Deleted      bool
-	NackDelays   []time.Duration // of its nacks
+	NackDelays   []time.Duration // the delay requested by each nack
 }
 
 var _ queue.Source = (*Queue)(nil)
@@ -62,7 +63,7 @@ func NewQueue(visibility time.Duration) *Queue {
 	}
 }
 
-// Send adds messages, which are visible at once.
+// Send enqueues messages and makes them visible immediately.
 func (q *Queue) Send(msgs ...queue.Message) {
 	q.Mu.Lock()
 	defer q.Mu.Unlock()
@@ -77,7 +78,7 @@ func (q *Queue) wakeReceivers() {
 	q.changed = make(chan struct{})
 }
 
-// Redrive sends dead letters again.
+// Redrive moves all dead letters back to the queue.
 func (q *Queue) Redrive() {
 	q.Mu.Lock()
 	dead := q.deadLetters
@@ -86,28 +87,28 @@ func (q *Queue) Redrive() {
 	for _, d := range dead {
 		i := slices.IndexFunc(q.Entries, func(e *QueueEntry) bool { return e.Message.ID == d.id })
 		m := q.Entries[i].Message
-		m.ID += "-redriven" // SQS and Kafka give it a new id too.
+		m.ID += "-redriven" // A redriven message gets a new ID, as on SQS and Kafka.
 		again = append(again, m)
 	}
 	q.Mu.Unlock()
 	q.Send(again...)
 }
 
-// CallCount returns the number of calls of one kind.
+// CallCount returns the number of calls of the given kind, such as "receive" or "ack".
 func (q *Queue) CallCount(call string) int {
 	q.Mu.Lock()
 	defer q.Mu.Unlock()
 	return q.calls[call]
 }
 
-// DeadLetters returns the dead letters.
+// DeadLetters returns the messages currently in the dead-letter queue.
 func (q *Queue) DeadLetters() []DeadLetter {
 	q.Mu.Lock()
 	defer q.Mu.Unlock()
 	return slices.Clone(q.deadLetters)
 }
 
-// UnsettledCount is how many messages are neither acked nor dead-lettered.
+// UnsettledCount returns the number of messages that have been neither acked nor dead-lettered.
 func (q *Queue) UnsettledCount() int {
 	q.Mu.Lock()
 	defer q.Mu.Unlock()
@@ -120,7 +121,7 @@ func (q *Queue) UnsettledCount() int {
 	return n
 }
 
-// EntryByID finds a message by its id, the first one if there are several.
+// EntryByID returns the first entry with the given message ID.
 func (q *Queue) EntryByID(id string) QueueEntry {
 	q.Mu.Lock()
 	defer q.Mu.Unlock()
@@ -132,7 +133,7 @@ func (q *Queue) EntryByID(id string) QueueEntry {
 	return QueueEntry{}
 }
 
-// RevokingSource is a source whose messages can be taken back, as in a Kafka rebalance.
+// RevokingSource is a source whose messages can be revoked, as in a Kafka rebalance.
 type RevokingSource struct {
 	*Queue
 
@@ -172,14 +173,14 @@ func (q *Queue) Receive(ctx context.Context, limit int) ([]*queue.Message, error
 		timer := time.NewTimer(next)
 		select {
 		case <-changed:
-			// A stop that requeued a message may not have reached ctx yet. Wait until it has, or until all other
-			// goroutines are blocked.
+			// A worker that is shutting down may requeue a message before the cancellation propagates to ctx. Wait
+			// until ctx is canceled or all other goroutines are blocked.
 			_ = SleepContext(ctx, time.Nanosecond)
 		case <-timer.C:
 		case <-ctx.Done():
 		}
 		timer.Stop()
-		if ctx.Err() != nil { // also if something came at the same moment
+		if ctx.Err() != nil { // Cancellation takes priority over a message that arrived at the same time.
 			if late := q.Faults.LateMessages; late != nil {
 				return late(), ctx.Err()
 			}
@@ -188,7 +189,8 @@ func (q *Queue) Receive(ctx context.Context, limit int) ([]*queue.Message, error
 	}
 }
 
-// TakeVisible hands out the visible messages. Without NoGroupBlocking, a hidden message blocks the rest of its group.
+// TakeVisible delivers up to limit visible messages. Unless NoGroupBlocking is set, an invisible message blocks the
+// later messages in its group.
 func (q *Queue) TakeVisible(limit int) (msgs []*queue.Message, changed <-chan struct{}, next time.Duration) {
 	q.Mu.Lock()
 	defer q.Mu.Unlock()
@@ -251,7 +253,7 @@ func (q *Queue) ack(m *queue.Message) error {
 	})
 }
 
-// RemoveLocked removes an entry. The caller holds Mu.
+// RemoveLocked removes an entry. The caller must hold Mu.
 func (q *Queue) RemoveLocked(e *QueueEntry) {
 	e.Deleted = true
 	e.inFlight = false
@@ -310,7 +312,7 @@ func (q *Queue) Settle(_ context.Context, m *queue.Message, d queue.Settlement) 
 		return false, q.Nack(m, d.Delay)
 	case queue.DeadLettered:
 		return false, q.deadLetter(m, d)
-	case queue.Abandoned: // The message returns after its visibility timeout.
+	case queue.Abandoned: // The message is redelivered after its visibility timeout.
 	}
 	return false, nil
 }
@@ -335,7 +337,8 @@ func (q *Queue) Close(context.Context) error {
 	return nil
 }
 
-// MinimalSource is a source without capabilities, extensions and dead letters.
+// MinimalSource is a source that reports no optional capabilities, such as visibility extension, and has no dead-letter
+// queue.
 type MinimalSource struct{ queue.Source }
 
 // Describe implements [queue.Source].

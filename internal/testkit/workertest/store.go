@@ -12,17 +12,18 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A Store keeps records in memory. [Store.SetHooks] makes a call fail before its effect, or loses its response.
+// A Store is an in-memory store. Use [Store.SetHooks] to fail a call before it takes effect or to simulate a lost
+// response.
 type Store struct {
 	journal *CallOrderLog
-	// checkpoints has the records in which the reconciler saves its progress. Their calls run no hooks and are not
-	// counted, because no message causes them.
+	// checkpoints holds the records in which the reconciler saves its progress. Calls for these records bypass the
+	// hooks and counters because they are unrelated to any message.
 	checkpoints *memstore.Store
 
 	HookMu     sync.Mutex // held while a hook runs
 	Mu         sync.Mutex
 	recs       map[string]store.Record
-	calls      map[string]int // of a key's id
+	calls      map[string]int // number of calls per operation ID
 	total      int
 	beforeHook func(call, id string, next store.Record) error
 	afterHook  func(call, id string, next store.Record) error
@@ -45,15 +46,17 @@ func (s *Store) Describe() store.Capabilities {
 // Check returns CheckErr.
 func (s *Store) Check(context.Context) error { return s.CheckErr }
 
-// List serves [store.Capabilities]. It finds nothing, so a reconciler knows only what its consumer tells it.
+// List implements the List function of [store.Capabilities]. It always returns an empty page, so a reconciler sees only
+// the operations that its consumer reports to it.
 func (*Store) List(context.Context, store.Query) (store.Page, error) { return store.Page{}, nil }
 
-// FailAllCalls makes every call fail with err. A nil err ends that.
+// FailAllCalls makes every call fail with err. Pass nil to restore normal behavior.
 func (s *Store) FailAllCalls(err error) {
 	s.SetHooks(func(string, string, store.Record) error { return err }, nil)
 }
 
-// SetHooks sets the functions that may fail a call before and after it takes effect.
+// SetHooks installs hooks that run before each call and after each write. If a hook returns an error, the call fails
+// with that error.
 func (s *Store) SetHooks(before, after func(call, id string, next store.Record) error) {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
@@ -131,28 +134,28 @@ func (s *Store) beginCall(ctx context.Context, call string, key dedupe.Key, next
 	return ctx.Err()
 }
 
-// Put stores a record without counting a call.
+// Put stores a record without affecting the call counts.
 func (s *Store) Put(rec store.Record) {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	s.recs[rec.Key.StoreID()] = rec
 }
 
-// PeekRecord returns a record without counting a call.
+// PeekRecord returns a record without affecting the call counts.
 func (s *Store) PeekRecord(key dedupe.Key) store.Record {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	return s.recs[key.StoreID()].Clone()
 }
 
-// CallCountFor returns the number of calls for an id.
+// CallCountFor returns the number of store calls made for the given operation ID.
 func (s *Store) CallCountFor(id string) int {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	return s.calls[id]
 }
 
-// TotalCalls returns the number of all calls.
+// TotalCalls returns the total number of store calls.
 func (s *Store) TotalCalls() int {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
