@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// wantAction calls Do with a handler that returns err.
+// wantAction calls Do with a handler that returns err, and checks the action in the reply.
 func wantAction(t *testing.T, client *dedupe.Client, err error, want dedupe.Action) dedupe.Reply[receipt] {
 	t.Helper()
 	reply, err := dedupetest.Do(t.Context(), client, key, hundred, give(receipt{"r1"}, err))
@@ -127,7 +127,7 @@ func TestPaidWithoutAUsableResultIsDeleted(t *testing.T) {
 
 func TestDoTellsRequestsApartOrRejectsThem(t *testing.T) {
 	t.Parallel()
-	protobuf := "\n{" + strings.Repeat("x", 123) // Its first field has 123 bytes, so it begins like JSON.
+	protobuf := "\n{" + strings.Repeat("x", 123) // A 123-byte first field makes the message start like JSON.
 	for name, c := range map[string]struct {
 		first, second string
 		volatile      []string
@@ -168,7 +168,7 @@ func TestDoBacksOffFromOneSecond(t *testing.T) {
 	})
 }
 
-// Such attempts are not counted, so their number cannot make the wait grow.
+// Attempts that return Unavailable are not counted, so the backoff cannot rely on the attempt count to grow.
 func TestDoBacksOffDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	bubble(t, dedupe.AtLeastOnce(), dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {

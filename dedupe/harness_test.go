@@ -41,7 +41,7 @@ var (
 
 type payout = func(ctx context.Context, op *dedupe.Operation) (string, error)
 
-// A harness is a client, a provider and an operator, in fake time.
+// A harness runs a client against a simulated provider and operator, using a fake clock.
 type harness struct {
 	t           *testing.T
 	faultyStore *faultyStore
@@ -50,18 +50,18 @@ type harness struct {
 	recovery    dedupe.Recovery
 	policy      engine.RecoveryPolicy
 	kill        context.CancelFunc
-	log         strings.Builder // read it only while no delivery runs
+	log         strings.Builder // safe to read only between deliveries
 
 	mu       sync.Mutex
-	faults   map[string][]string // for the next requests of each step: see request
-	requests []string            // the step of each request
-	keys     []string            // the key of each request
+	faults   map[string][]string // faults to inject into each step's next requests; see the request method
+	requests []string            // step name of each request received
+	keys     []string            // downstream key of each request received
 	effects  []string
-	ids      map[string]string // by key
+	ids      map[string]string // provider IDs by downstream key
 }
 
-// forEachHarness runs f under the named recoveries, or under all. Only where the recovery relies on keys does the
-// provider honour them.
+// forEachHarness runs f once for each named recovery, or for every recovery if none is named. The provider honors
+// idempotency keys only if the recovery relies on them.
 func forEachHarness(t *testing.T, f func(t *testing.T, w *harness), names ...string) {
 	t.Helper()
 	if names == nil {
@@ -103,14 +103,15 @@ func (w *harness) lookup(_ context.Context, q reconcile.Query) (string, bool, er
 	return id, found, nil
 }
 
-// step makes one request to the provider, as a step.
+// step runs a step that makes one request to the provider.
 func (w *harness) step(ctx context.Context, op *dedupe.Operation, name string) (string, error) {
 	return dedupe.Step(ctx, op, name, func(_ context.Context, key string) (string, error) {
 		return w.request(name, key)
 	})
 }
 
-// steps is a careful handler. It returns the ids of its steps.
+// steps returns a handler that runs the named steps in order and returns their provider IDs. The handler stops at the
+// first error.
 func (w *harness) steps(names ...string) payout {
 	return func(ctx context.Context, op *dedupe.Operation) (string, error) {
 		var ids []string
@@ -129,7 +130,7 @@ var errNoFunds = errors.New("no funds")
 
 func (w *harness) request(step, key string) (string, error) {
 	fault := w.receive(step, key)
-	switch fault { // These faults come before the effect.
+	switch fault { // These faults occur before the request takes effect.
 	case "lost":
 		return "", context.DeadlineExceeded
 	case "down":
@@ -174,14 +175,14 @@ func (w *harness) execute(step, key string) string {
 	return w.ids[key]
 }
 
-// crash ends the handler, and keeps its worker from writing anything more.
+// crash simulates a worker crash by aborting the handler and blocking any further writes to the store.
 func (w *harness) crash() {
 	w.faultyStore.SetPersistentFault(dedupetest.LoseRequest)
 	w.kill()
 	runtime.Goexit()
 }
 
-// deliver makes one call, and then waits until the lease and the lookup functions' wait are over.
+// deliver calls Do once and then sleeps long enough for the lease to expire and any lookup to become due.
 func (w *harness) deliver(h payout, opts ...dedupe.Option) (dedupe.Reply[string], error) {
 	ctx, kill := context.WithCancel(w.t.Context())
 	defer kill()
@@ -192,8 +193,9 @@ func (w *harness) deliver(h payout, opts ...dedupe.Option) (dedupe.Reply[string]
 	return reply, err
 }
 
-// finish delivers until the message is deleted or dead-lettered. An operator resolves what no lookup does.
-// An operator's retry resets the attempts, so the operator gives up on a handler that has been rejected several times.
+// finish redelivers the message until it is acked or dead-lettered. If the recovery has no lookup functions, the
+// simulated operator resolves unknown outcomes. That resets the attempt count, so to avoid looping forever, finish
+// gives up on a handler that has been rejected as misconfigured four times.
 func (w *harness) finish(h payout) dedupe.Reply[string] {
 	rejections := 0
 	for range 20 {
@@ -212,7 +214,7 @@ func (w *harness) finish(h payout) dedupe.Reply[string] {
 	return dedupe.Reply[string]{}
 }
 
-// resolve tells the truth about the interrupted step, as an operator would.
+// resolve acts as an operator: it checks whether the interrupted step took effect and records the answer.
 func (w *harness) resolve(rec store.Record) {
 	resolution := rules.Resolve{To: store.StateRetryable, Operator: "ann", Reason: "looked", NewOwner: "ann"}
 	if interrupted, ok := rec.InterruptedStep(); ok {
@@ -227,7 +229,8 @@ func (w *harness) resolve(rec store.Record) {
 
 func (w *harness) record() store.Record { return w.faultyStore.Get(key) }
 
-// wantEnd checks the effects, and the record's state. "listed" stands for any state that waits for an operator.
+// wantEnd checks the effects at the provider and the state of the record. The pseudo-state "listed" matches any record
+// that needs attention.
 func (w *harness) wantEnd(effects, end string) {
 	w.t.Helper()
 	w.want("effects", &w.effects, effects)

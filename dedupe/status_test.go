@@ -117,7 +117,8 @@ func TestStatusSaysFailedOnlyIfNothingHappened(t *testing.T) {
 	})
 }
 
-// The operator may have paid by hand, so neither the status nor Do may tell the customer to order again.
+// The operator may have paid manually, so neither StatusOf nor Do may report a failure, which would prompt the customer
+// to order again.
 func TestTerminatedOperationNeitherRunsNorCountsAsFailed(t *testing.T) {
 	t.Parallel()
 	for _, faults := range [][]string{nil, {"down"}, {"decline"}, {"timeout"}} {
@@ -221,7 +222,8 @@ func TestStatusReadsAKeyFromABody(t *testing.T) {
 	})
 }
 
-// A worker respells these ids. "Not seen" would be a wrong status for a refund that it has paid.
+// A worker rewrites these IDs before storing them. Looking one up unchanged could therefore report StateNotSeen for a
+// refund that was actually paid.
 func TestStatusRejectsAnIDThatAWorkerWouldRespell(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(t *testing.T, w *harness) {

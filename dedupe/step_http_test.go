@@ -35,7 +35,7 @@ func TestMiddlewareStoresNo402WhileAStepIsInDoubt(t *testing.T) {
 		w.faults["debit"] = []string{"timeout"}
 		h := idemhttp.JSON(e, "pay", w.recovery, 201,
 			func(ctx context.Context, op *dedupe.Operation, _ struct{}) (dedupe.Result, error) {
-				if len(w.effects) > 0 { // the balance is too low now
+				if len(w.effects) > 0 { // The first debit left the balance too low.
 					return dedupe.Result{Status: 402, Body: []byte("no funds")}, nil
 				}
 				_, err := w.step(ctx, op, "debit")
@@ -52,7 +52,7 @@ func TestMiddlewareStoresNo402WhileAStepIsInDoubt(t *testing.T) {
 	}, "SameKey")
 }
 
-// counting starts a server that counts its requests.
+// counting starts a server that counts the requests it receives.
 func counting(t *testing.T) (url string, requests *atomic.Int32) {
 	t.Helper()
 	requests = new(atomic.Int32)
@@ -102,7 +102,7 @@ func TestRequestsBeyondTheFirstAreLogged(t *testing.T) {
 	}
 }
 
-// remote makes a request for each call, as DynamoDB, S3 and SQS do.
+// remote is a record and blob store that makes an HTTP request for each call, as the AWS clients do.
 type remote struct {
 	store.Store
 	*dedupetest.MemoryBlobStore
@@ -172,7 +172,7 @@ func TestCallsOfAClientInsideAStepAreNeitherCountedNorStopped(t *testing.T) {
 		if _, err := engine.FromClient(client).Load(ctx, key); err != nil {
 			t.Error(err)
 		}
-		return "", dedupe.Permanent(errors.New("declined")) // Two counted requests would overrule this.
+		return "", dedupe.Permanent(errors.New("declined")) // ignored if the step counted multiple requests
 	})
 	if rec.State != store.StateFailed {
 		t.Errorf("got %v (%s), want %v", rec.State, rec.Reason, store.StateFailed)

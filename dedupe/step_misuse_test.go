@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// ignoringErrors runs the steps, and always reports success.
+// ignoringErrors returns a handler that runs the named steps and reports success even if they fail.
 func ignoringErrors(w *harness, names ...string) payout {
 	return func(ctx context.Context, op *dedupe.Operation) (string, error) {
 		for _, name := range names {
@@ -64,7 +64,7 @@ func TestStepNeedsAnOperation(t *testing.T) {
 	wantMisuse(t, err, "call Step from a handler")
 }
 
-// A deployment changes the handler between two attempts. Changing it back lets the operation go on.
+// A deployment changes the handler's steps between two attempts. Reverting the change lets the operation continue.
 func TestRenamedOrMovedStepIsRejected(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ fault, steps string }{
@@ -106,7 +106,7 @@ func TestNestedStepIsRejected(t *testing.T) {
 	})
 }
 
-// A later attempt skips a completed step, and would complete without the message or the writes.
+// A retry skips completed steps, so any message or transactional write made inside a step would be lost.
 func TestSendAndTransactionAreRejectedInsideAStep(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(t *testing.T, w *harness) {
@@ -124,7 +124,8 @@ func TestSendAndTransactionAreRejectedInsideAStep(t *testing.T) {
 	})
 }
 
-// results.Replay returns no error, so a rejection would silently store a secret.
+// results.Replay cannot return an error, so if the call were rejected inside a step, the secret would be stored without
+// the handler noticing.
 func TestReplayCanBeForbiddenInsideAStep(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(t *testing.T, w *harness) {

@@ -45,7 +45,7 @@ func TestFileReusesTheKeyAfterARestart(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "pending")
 	first := keyFor(t, newFile(t, dir), "refund-1")
-	again := newFile(t, dir) // another process, as far as the saver knows
+	again := newFile(t, dir) // simulates a new process
 	if got := keyFor(t, again, "refund-1"); got != first {
 		t.Errorf("after a restart: got key %q, want %q", got, first)
 	}
@@ -83,8 +83,8 @@ func TestFileRaceOfGoroutines(t *testing.T) {
 	}
 }
 
-// What a crash leaves: the temporary file, half written, or complete but not
-// linked yet, or linked but not removed yet.
+// A crash can leave a temporary file behind in one of three states: partially written, complete but not yet linked, or
+// linked but not yet removed.
 func TestFileCrashInTheMiddle(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -110,8 +110,7 @@ func TestFileCrashInTheMiddle(t *testing.T) {
 	}
 }
 
-// A corrupt file must not be replaced by a new key: the lost one may have been
-// sent.
+// A corrupt file must not be overwritten with a new key, because the original key may already have been sent.
 func TestFileCorrupt(t *testing.T) {
 	t.Parallel()
 	for _, content := range []string{"", "\n", "half", "two\nlines\n", "key\nrest"} {
@@ -222,7 +221,7 @@ func TestFile_Rejections(t *testing.T) {
 	}
 }
 
-// Every attempt, after a restart too, tells the same time, so that one that comes too late can be rejected.
+// CreatedAt returns the same time for every attempt, even after a restart, so that a late retry can be rejected.
 func TestFileTellsWhenAnOperationWasMade(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

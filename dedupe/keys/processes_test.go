@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/keys"
 )
 
-// The test binary is also the other processes that some tests need.
+// Some tests re-execute the test binary as a child process, which these constants configure.
 const (
 	childMode = "KEYS_TEST_CHILD"
 	childDir  = "KEYS_TEST_DIR"
@@ -38,8 +38,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// waitForStart makes all children start in one instant: when the parent closes
-// the pipe.
+// waitForStart blocks until the parent closes the pipe, so that all children start at the same time.
 func waitForStart() { _, _ = io.Copy(io.Discard, os.Stdin) }
 
 func childMake() int {
@@ -75,8 +74,7 @@ func childPending() int {
 	return 1
 }
 
-// children runs n processes, lets all of them start, and returns the lines that
-// each wrote.
+// children runs n child processes simultaneously and returns the output lines of each.
 func children(t *testing.T, n int, env ...string) [][]string {
 	t.Helper()
 	start, release, err := os.Pipe()
@@ -126,7 +124,7 @@ func TestFileRaceOfProcesses(t *testing.T) {
 	}
 }
 
-// Reported elsewhere: processes started together made the same keys. https://github.com/hashicorp/packer/pull/557
+// Reported elsewhere: processes started together got identical keys. https://github.com/hashicorp/packer/pull/557
 func TestManyProcesses(t *testing.T) {
 	t.Parallel()
 	const processes = 50

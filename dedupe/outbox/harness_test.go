@@ -31,7 +31,7 @@ var (
 
 const bodyA = dedupetest.Body
 
-// picky is a sender that rejects what its destination would.
+// picky is a sender whose Validate method records each batch and fails or panics for certain destinations.
 type picky struct {
 	fakeSender
 	checked []store.OutboxBatch
@@ -47,6 +47,6 @@ func (p *picky) Validate(d store.OutboxBatch) error {
 	case "panics":
 		panic("boom")
 	}
-	d.Messages[0].Body[0] = 'X' // a check that writes changes nothing
+	d.Messages[0].Body[0] = 'X' // This change must not affect the message that is sent.
 	return nil
 }

@@ -21,7 +21,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Messages go out once the completion is written, in order, and are recorded; nobody sends them again.
+// Messages are sent in order after the completion is stored. They are then marked as sent, so a duplicate delivery does
+// not resend them.
 func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
 	t.Parallel()
 	office, reg := &fakeSender{}, newMapStore()
@@ -59,7 +60,7 @@ func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
 	}
 }
 
-// Whoever finds them unsent sends them again, with the same ids, and says so.
+// A caller that finds unsent messages resends them with the same IDs and marks the batch as replayed.
 func TestMessagesAreSentAgainWithTheSameIDs(t *testing.T) {
 	t.Parallel()
 	office, reg := &fakeSender{NextErrs: []error{errStore}}, newMapStore()
@@ -81,7 +82,7 @@ func TestMessagesAreSentAgainWithTheSameIDs(t *testing.T) {
 	}
 }
 
-// A retry would lose the unsent messages, or send them again under new ids.
+// Retrying a completed operation would either lose its unsent messages or resend them under new IDs.
 func TestAllowRetryLeavesTheMessagesOfACompletedOperation(t *testing.T) {
 	t.Parallel()
 	office, reg := &fakeSender{}, newMapStore()
@@ -95,7 +96,7 @@ func TestAllowRetryLeavesTheMessagesOfACompletedOperation(t *testing.T) {
 	}
 }
 
-// Of a handler that fails nothing is sent, whatever it said before.
+// If a handler fails, the messages it passed to Send are discarded.
 func TestNothingIsSentOfAFailedHandler(t *testing.T) {
 	t.Parallel()
 	office, reg := &fakeSender{}, newMapStore()
@@ -112,7 +113,7 @@ func TestNothingIsSentOfAFailedHandler(t *testing.T) {
 	}
 }
 
-// A message that cannot go out is rejected while the handler can still act on it.
+// Send rejects an undeliverable message immediately, while the handler can still react to the error.
 func TestMalformedMessages(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -167,7 +168,7 @@ func TestMalformedMessages(t *testing.T) {
 	})
 }
 
-// Bodies are sealed in the record, and sent as they were.
+// Message bodies are encrypted in the record and decrypted before they are sent.
 func TestMessagesAreSealed(t *testing.T) {
 	t.Parallel()
 	office, reg := &fakeSender{}, newMapStore()
@@ -184,7 +185,7 @@ func TestMessagesAreSealed(t *testing.T) {
 	}
 }
 
-// Without a queue the caller sends: after its own run, and where it finds an earlier one's unsent.
+// Do sends the outbox messages itself, both after running the handler and when an earlier call left them unsent.
 func TestDoSends(t *testing.T) {
 	t.Parallel()
 	office := &fakeSender{NextErrs: []error{errStore}}
@@ -210,7 +211,7 @@ func TestDoSends(t *testing.T) {
 	}
 }
 
-// Messages that the store no longer finds were not sent, and nobody may believe so.
+// If a record's messages are missing from the store, SendOutbox must fail rather than mark them as sent.
 func TestMessagesThatAreGoneAreNotSent(t *testing.T) {
 	t.Parallel()
 	office, reg := &fakeSender{}, newMapStore()
@@ -223,7 +224,7 @@ func TestMessagesThatAreGoneAreNotSent(t *testing.T) {
 	}
 }
 
-// What the destination would reject is told while the handler can still do something about it.
+// If the destination would reject a message, Send reports this while the handler can still react.
 func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
 	t.Parallel()
 	p, reg := &picky{}, newMapStore()
@@ -247,7 +248,7 @@ func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
 	}
 }
 
-// A sender that panics is a sender that failed.
+// A panic in the sender is treated as a failed send.
 func TestSenderPanics(t *testing.T) {
 	t.Parallel()
 	reg := newMapStore()
@@ -261,7 +262,8 @@ func TestSenderPanics(t *testing.T) {
 	}
 }
 
-// An operator's resolution may bring messages in its result: they are stored to be sent, and malformed ones rejected.
+// The result supplied by an operator may include outbox messages. Valid messages are stored for sending, and malformed
+// ones are rejected.
 func TestOutboxMessagesOfAResolutionsResult(t *testing.T) {
 	t.Parallel()
 	office, reg := &fakeSender{}, newMapStore()
@@ -286,7 +288,8 @@ func TestOutboxMessagesOfAResolutionsResult(t *testing.T) {
 	}
 }
 
-// Given in its result, a handler's messages come too late to be rejected: they are not sent, and somebody hears of it.
+// Messages returned in a handler's Result arrive too late for the handler to learn of a rejection, so they are dropped
+// and the mistake is logged.
 func TestOutboxMessagesInAHandlersResultAreReported(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
@@ -302,7 +305,7 @@ func TestOutboxMessagesInAHandlersResultAreReported(t *testing.T) {
 	}
 }
 
-// What is to be sent does not vanish with the window, and is remembered for a window once it is sent.
+// A record with unsent messages does not expire. Once they are sent, it is retained for another full window.
 func TestUnsentMessagesDoNotExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -320,7 +323,7 @@ func TestUnsentMessagesDoNotExpire(t *testing.T) {
 	})
 }
 
-// The operator was told that the messages are not sent, and may have sent them by hand.
+// The operator was told that the messages would not be sent, and so may have sent them manually.
 func TestLateOwnersMessagesAreNotSentAfterAnOperatorHasResolved(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -331,7 +334,7 @@ func TestLateOwnersMessagesAreNotSentAfterAnOperatorHasResolved(t *testing.T) {
 				sendingTo(t, "mails")(op)
 				rec := reg.Get(key)
 				rec.Lease.LockedUntil, rec.Lease.HeartbeatAt = time.Now().Add(-time.Hour), time.Now().Add(-time.Hour)
-				reg.Put(rec) // as if it had been paused
+				reg.Put(rec) // Expire the lease, as if the process had been paused.
 				c, err := engine.BeginReconcile(t.Context(), dedupetest.EngineOf(client), key,
 					engine.ReconcileOptions{})
 				if err == nil {
@@ -353,7 +356,8 @@ func TestLateOwnersMessagesAreNotSentAfterAnOperatorHasResolved(t *testing.T) {
 	})
 }
 
-// A goroutine that outlives its handler must learn that nobody stores its message, even before the run has ended.
+// If a goroutine calls Send after its handler has returned, the message will never be stored. Send must therefore fail,
+// even if the outcome is still being written.
 func TestSendAfterTheHandlerReturnedIsRejected(t *testing.T) {
 	t.Parallel()
 	var op *dedupe.Operation
@@ -378,7 +382,7 @@ func TestSendAfterTheHandlerReturnedIsRejected(t *testing.T) {
 	}
 }
 
-// onOutcome calls a function while an outcome is written.
+// onOutcome is a store that calls a hook just before it writes an operation's outcome.
 type onOutcome struct {
 	store.Store
 

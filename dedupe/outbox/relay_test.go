@@ -22,7 +22,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A shop has a relay and a broker. The broker takes a second for each call, and notes when it accepts each body.
+// A shop combines a store, a relay and a fake broker. The broker takes one second per call and records when it accepts
+// each message body.
 type shop struct {
 	store.Store
 
@@ -30,7 +31,7 @@ type shop struct {
 	relay  *outbox.Relay
 
 	mu       sync.Mutex
-	rejected string // a body
+	rejected string // message body that the broker rejects
 	readOnly bool
 	got      map[string][]time.Time
 }
@@ -56,7 +57,7 @@ func (s *shop) CompareAndSwap(
 	return s.Store.CompareAndSwap(ctx, k, e, next)
 }
 
-// send stops a group at its first rejected message, as real senders do.
+// send skips the rest of a message group once one of its messages is rejected, as real senders do.
 func (s *shop) send(_ context.Context, d store.OutboxBatch) (err error) {
 	time.Sleep(time.Second)
 	s.mu.Lock()
@@ -72,7 +73,7 @@ func (s *shop) send(_ context.Context, d store.OutboxBatch) (err error) {
 	return err
 }
 
-// leave stores messages as a producer does that then dies.
+// leave stores messages but does not send them, as if the producer had crashed.
 func (s *shop) leave(t *testing.T, id string, messages ...dedupe.OutboxMessage) {
 	t.Helper()
 	for i := range messages {
@@ -137,7 +138,7 @@ func TestRelaySendsTheOldestFirst(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newShop(t)
-		s.rejected = "0" // A failed try does not cost a message its place.
+		s.rejected = "0" // A message keeps its place in line after a failed send.
 		for n := range 40 {
 			s.leave(t, strconv.Itoa(n), dedupe.OutboxMessage{To: "tracking", Body: []byte(strconv.Itoa(n))})
 			time.Sleep(time.Minute)
@@ -157,8 +158,8 @@ func TestRelaySendsTheOldestFirst(t *testing.T) {
 	})
 }
 
-// A depot has a store and a broker, for any number of relays. The broker needs about 30 ms for a message.
-// A destination's name says how it fails.
+// A depot provides a store and a fake broker that several relays can share. The broker takes about 30 ms per message,
+// and the name of the destination determines whether and how a send fails.
 type depot struct {
 	records *memstore.Store
 	client  *dedupe.Client
@@ -203,7 +204,7 @@ func (d *depot) sent() []string {
 
 func invoice(n int) dedupe.Key { return dedupe.Key{Operation: "invoice", ID: strconv.Itoa(n)} }
 
-// leave stores messages as a producer does that then dies. Their body is n.
+// leave stores messages with the body n but does not send them, as if the producer had crashed.
 func (d *depot) leave(t *testing.T, n int, messages ...dedupe.OutboxMessage) {
 	t.Helper()
 	for i := range messages {
@@ -238,7 +239,7 @@ func (d *depot) startRelay(t *testing.T) {
 	t.Cleanup(running.Wait)
 }
 
-// wantFirstWithin waits for the first message that the broker accepts.
+// wantFirstWithin checks that the broker accepts its first message within limit.
 func (d *depot) wantFirstWithin(t *testing.T, limit time.Duration) {
 	t.Helper()
 	start := time.Now()
@@ -251,7 +252,7 @@ func (d *depot) wantFirstWithin(t *testing.T, limit time.Duration) {
 	}
 }
 
-// Relays that start at the same moment are the worst case.
+// All relays start at the same moment, which is the worst case for duplicate sends.
 func TestRelaysShareABacklog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -277,7 +278,7 @@ func TestRelaysShareABacklog(t *testing.T) {
 	})
 }
 
-// Each pass has a new relay, as in a new process.
+// Each pass uses a new relay, to simulate a scheduled job that starts a new process every time.
 func TestScheduledPassDoesNotFlood(t *testing.T) {
 	t.Parallel()
 	for _, broken := range []string{"deleted", "frozen"} {
@@ -297,7 +298,7 @@ func TestScheduledPassDoesNotFlood(t *testing.T) {
 	}
 }
 
-// Duplicates and reconcilers send a record's messages this way.
+// This test calls SendOutbox the same way that duplicate deliveries and reconcilers do.
 func TestReplaysDoNotFlood(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -318,7 +319,7 @@ func TestReplaysDoNotFlood(t *testing.T) {
 	})
 }
 
-// A caller may pass on a message that it has read from a record.
+// A caller may forward a message that it read from a record, in which case Accepted may already be set.
 func TestNewMessageNeverCountsAsAccepted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -347,7 +348,7 @@ func TestFrozenDestinationDoesNotDelayAnother(t *testing.T) {
 	}
 }
 
-// On Kafka, one partition of a topic can hang.
+// On Kafka, sends to one partition can hang while the rest of the topic is healthy.
 func TestFrozenMessagesDoNotStarveTheirDestination(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/provider"
 )
 
-// abandon starts a payment, and stops waiting during its dial, as a circuit breaker with a timeout does.
-// finish lets the dial go on, and waits for the end of the call.
+// abandon starts a payment request and returns while it is still dialing, like a circuit breaker that times out. The
+// returned function unblocks the dial and waits for the request to finish.
 func (b *bank) abandon(ctx context.Context) (finish func()) {
 	dialing, goOn, done := make(chan struct{}, 1), make(chan struct{}), make(chan struct{})
 	transport := b.Client().Transport.(*http.Transport)
@@ -83,21 +83,22 @@ func TestRequestThatLeavesBetweenTheErrorAndTheStepsEndIsADoubt(t *testing.T) {
 		r := inStep(t, func(ctx context.Context) error {
 			finish := b.abandon(ctx)
 			defer finish()
-			// An http.Client wraps the error of a breaker inside its transport.
+			// If a circuit breaker sits inside the transport, http.Client wraps its error in a url.Error.
 			return provider.Error(ctx, nil, &url.Error{Op: "Post", Err: errors.New("the breaker timed out")})
 		})
 		b.want(t, r.State, inDoubt, 1)
 	})
 }
 
-// A try may get no connection, or write no header. Neither lets its step close a connection later.
+// A request may fail before it gets a connection or writes its headers. In neither case may the step close a shared
+// connection after it has returned.
 func TestEndedStepLeavesTheSharedConnectionOpen(t *testing.T) {
 	t.Parallel()
 	for _, calls := range []string{"200", "dead.test", "200 200"} {
 		t.Run(calls, func(t *testing.T) {
 			t.Parallel()
 			b, audit := newBank(t, 2), newBank(t, 1)
-			b.refuses.Store(true) // Only the open connection still reaches the bank.
+			b.refuses.Store(true) // From now on, only the existing connection can reach the bank.
 			var kept func() context.Context
 			inStep(t, func(ctx context.Context) error {
 				kept = func() context.Context { return context.WithoutCancel(ctx) }
@@ -110,7 +111,8 @@ func TestEndedStepLeavesTheSharedConnectionOpen(t *testing.T) {
 	}
 }
 
-// httptrace merges each step's hooks into the shared trace.
+// If the application reuses one ClientTrace, httptrace merges every step's hooks into it. The hooks of earlier steps
+// must not block later requests.
 func TestSharedTraceDoesNotStopLaterSteps(t *testing.T) {
 	t.Parallel()
 	onBothProtocols(t, "three steps", func(t *testing.T, b *bank) {
@@ -126,7 +128,7 @@ func TestSharedTraceDoesNotStopLaterSteps(t *testing.T) {
 	})
 }
 
-// A token source keeps the context of the step that first needed it.
+// A token source may retain the context of the first step that used it and refresh tokens with that context later.
 func TestContextThatOutlivesItsStepStillFetchesTokens(t *testing.T) {
 	t.Parallel()
 	onBothProtocols(t, "three renewals", func(t *testing.T, login *bank) {
@@ -143,7 +145,8 @@ func TestContextThatOutlivesItsStepStillFetchesTokens(t *testing.T) {
 	})
 }
 
-// A client may keep the context of the step that first used it. That step's counts say nothing about a later request.
+// A client may retain the context of the first step that used it. That step's request counts must not be used to
+// classify a later request.
 func TestContextOfAnEndedStepProvesNothing(t *testing.T) {
 	t.Parallel()
 	for first, later := range map[string]string{"dead.test": "pay/cut", "200": "pay/504 429"} {
@@ -153,7 +156,7 @@ func TestContextOfAnEndedStepProvesNothing(t *testing.T) {
 				pay = func(calls string) error { return b.pay(context.WithoutCancel(ctx), calls) }
 				return pay(first)
 			})
-			b.Client().CloseIdleConnections() // On a new connection, net/http repeats nothing by itself.
+			b.Client().CloseIdleConnections() // net/http does not retry automatically on a new connection.
 			r := inStep(t, func(context.Context) error { return pay(later) })
 			b.want(t, r.State, inDoubt, 1)
 		})

@@ -23,13 +23,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// pay makes the calls, and returns the error of the last one.
+// pay makes the space-separated calls and classifies the result of the last one with provider.Error.
 func (b *bank) pay(ctx context.Context, calls string) error {
-	resp, err := b.calls(ctx, calls) //nolint:bodyclose // post has closed it.
+	resp, err := b.calls(ctx, calls) //nolint:bodyclose // post closes the body.
 	return provider.Error(ctx, resp, err)
 }
 
-// want closes the bank, so that it has counted each request that has reached it.
+// want checks the state and the number of payments. It closes the server first so that in-flight requests are counted.
 func (b *bank) want(t *testing.T, got, want store.State, payments int32) {
 	t.Helper()
 	b.Close()
@@ -88,7 +88,8 @@ func TestConcurrentRequestsPayAtMostOnce(t *testing.T) {
 	})
 }
 
-// HTTP/2 repeats any request whose stream the peer resets with PROTOCOL_ERROR, even a POST without a key.
+// Go's HTTP/2 client retries any request whose stream is reset with PROTOCOL_ERROR, even a POST without an idempotency
+// key.
 func TestResetStreamIsNotSentAgain(t *testing.T) {
 	t.Parallel()
 	b := &bank{Server: httptest.NewUnstartedServer(nil)}
@@ -110,12 +111,12 @@ func TestResetStreamIsNotSentAgain(t *testing.T) {
 	b.want(t, r.State, inDoubt, 1)
 }
 
-// payAndReset pays for each request. It resets the first stream, and responds to the others.
-// See RFC 9113 for the frames.
+// payAndReset is a minimal HTTP/2 server that counts every request as a payment. It resets the first stream and
+// responds normally to the rest. See RFC 9113 for the frame format.
 func (b *bank) payAndReset(_ *http.Server, c *tls.Conn, _ http.Handler) {
 	const (
 		prefaceSize                  = 24
-		headers, reset, settings     = 1, 3, 4 // types of frames
+		headers, reset, settings     = 1, 3, 4 // frame types
 		endOfAll, status200, illegal = 5, 0x88, 1
 	)
 	write := func(kind, flags byte, stream []byte, payload ...byte) {
@@ -232,7 +233,7 @@ func TestDumpForADebugLogIsNoRequest(t *testing.T) {
 				if err != nil {
 					t.Error(err)
 				}
-				resp, err := b.calls(ctx, calls) //nolint:bodyclose // post has closed it.
+				resp, err := b.calls(ctx, calls) //nolint:bodyclose // post closes the body.
 				if err == nil && resp.StatusCode == http.StatusOK {
 					return nil
 				}
@@ -272,11 +273,12 @@ func TestLookupOfAnOperationInsideAStepIsNotWatched(t *testing.T) {
 	})
 }
 
-// The payment lacks the step's context. Only its dump has it, which must not count as a try that never left.
+// The payment request does not use the step's context, but its debug dump does. The dump must not be mistaken for
+// evidence that the request was never sent.
 func TestDumpAloneDoesNotProveThatNothingLeft(t *testing.T) {
 	t.Parallel()
 	b := newBank(t, 1)
-	b.Client().CloseIdleConnections() // On a new connection, net/http repeats nothing by itself.
+	b.Client().CloseIdleConnections() // net/http does not retry automatically on a new connection.
 	r := inStep(t, func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodPost, b.URL, http.NoBody)
 		if err == nil {
@@ -285,7 +287,7 @@ func TestDumpAloneDoesNotProveThatNothingLeft(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-		resp, err := b.post(t.Context(), "pay/cut") //nolint:bodyclose // The context is the mistake.
+		resp, err := b.post(t.Context(), "pay/cut") //nolint:bodyclose // Deliberately uses the wrong context.
 		return provider.Error(ctx, resp, err)
 	})
 	b.want(t, r.State, inDoubt, 1)

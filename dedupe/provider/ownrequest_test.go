@@ -17,9 +17,10 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 )
 
-// A response counts only for the request that the step sent.
+// These tests check that a step's outcome depends only on the response to its own request, not on the response to a
+// redirect or a read.
 
-// underSameKey runs a step whose second request may leave.
+// underSameKey runs effect as a step with the SameKey recovery, which does not block a second request.
 func underSameKey(t *testing.T, effect func(ctx context.Context) error) engine.RunResult {
 	t.Helper()
 	client := dedupetest.NewClient(t, dedupetest.NewMapStore(), dedupe.SameKey(24*time.Hour), dedupe.Config{})
@@ -31,7 +32,7 @@ func underSameKey(t *testing.T, effect func(ctx context.Context) error) engine.R
 	})
 }
 
-// sdkCall hides the response, and takes any status for a success.
+// sdkCall imitates an SDK that hides the response and treats any status as a success.
 func (b *bank) sdkCall(ctx context.Context, method, target string) error {
 	req, err := http.NewRequestWithContext(ctx, method, b.URL+"/"+target, http.NoBody)
 	if err != nil {
@@ -131,12 +132,12 @@ func TestFailedReadDoesNotUndoThePaymentBeforeIt(t *testing.T) {
 		},
 		"a read gets a 429": func(ctx context.Context, b *bank) error {
 			_ = b.pay(ctx, "pay/202")
-			resp, err := b.post(provider.ReadOnly(ctx), "429") //nolint:bodyclose // post has closed it.
+			resp, err := b.post(provider.ReadOnly(ctx), "429") //nolint:bodyclose // post closes the body.
 			return provider.StatusError(ctx, resp.StatusCode, resp.Header, err)
 		},
 		"a read with another context gets a 400": func(ctx context.Context, b *bank) error {
 			_ = b.pay(ctx, "pay/202")
-			resp, err := b.post(t.Context(), "400") //nolint:bodyclose // post has closed it.
+			resp, err := b.post(t.Context(), "400") //nolint:bodyclose // post closes the body.
 			return provider.Error(ctx, resp, err)
 		},
 	} {
@@ -146,7 +147,7 @@ func TestFailedReadDoesNotUndoThePaymentBeforeIt(t *testing.T) {
 	}
 }
 
-// An operator who believes that warning may reverse the only payment.
+// A false warning about a duplicate effect could lead an operator to reverse the only payment.
 func TestReadAfterAPaymentIsNotLoggedAsASecondEffect(t *testing.T) {
 	t.Parallel()
 	b := newBank(t, 1)

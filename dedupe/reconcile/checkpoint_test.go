@@ -19,7 +19,7 @@ func TestLostResponseOfTheCheckpointLosesNoProgress(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				table := newLargeTable(72e6, true) // It needs 1,000 records a second.
+				table := newLargeTable(72e6, true) // This size requires scanning 1,000 records per second.
 				var writes atomic.Int64
 				table.failing(func(call string) error {
 					if call == "response of swap" && writes.Add(1) == lost {
@@ -66,7 +66,7 @@ func TestStopDuringARenewalStillReleasesTheLease(t *testing.T) {
 	})
 }
 
-// slowLists takes 5 s for each of the two lists.
+// slowLists is a store that takes 5 s to return either the attention list or the list of unsent messages.
 type slowLists struct{ store.Store }
 
 func (slowLists) Describe() store.Capabilities {
@@ -82,7 +82,7 @@ func TestRareShortRunsReachTheEndOfSlowLists(t *testing.T) {
 		r := newTestReconciler(t, newClient(t, slowLists{memstore.New()}, withoutLookups), withoutLookups,
 			config{Config: reconcile.Config{ScanInterval: reconcile.NeverScan}})
 		for range 3 {
-			ctx, cancel := context.WithTimeout(t.Context(), 23*time.Second) // enough for one list
+			ctx, cancel := context.WithTimeout(t.Context(), 23*time.Second) // enough time to read one list
 			_, _ = r.RunOnce(ctx)
 			cancel()
 			time.Sleep(15 * time.Minute)

@@ -24,7 +24,8 @@ func (p *process) runOnceFor(d time.Duration) {
 	}
 }
 
-// The holder cannot reach the provider, and the messages are gone.
+// The lease holder cannot reach the provider and no messages will be redelivered, so the records can be resolved only
+// if another process takes over.
 func TestProcessWhoseLookupsFailMakesWayForAnother(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(_ *testing.T, f *fleet) {
@@ -130,7 +131,7 @@ func TestJoinedBacklogIsTheSumOfItsParts(t *testing.T) {
 	})
 }
 
-// A hangingStore never responds to the first call of one kind, and has no timeout of its own.
+// A hangingStore blocks the first call of the given kind until its context is done. It has no timeout of its own.
 type hangingStore struct {
 	store.Store
 
@@ -172,7 +173,8 @@ func (s *hangingStore) Describe() store.Capabilities {
 	}
 }
 
-// The holder would go on renewing its lease, so no other process would step in.
+// A store call must time out. Otherwise the stuck process would keep renewing its lease, and no other process would
+// take over.
 func TestHungStoreCallStopsNeitherCountNorScan(t *testing.T) {
 	t.Parallel()
 	for _, call := range []string{"list", "scan", "size", "record", "checkpoint"} {
@@ -234,7 +236,7 @@ func TestRunOnceDoesNotPassAnOldCountAsFresh(t *testing.T) {
 	})
 }
 
-// Each record costs a read and stays as it is, because its maximum latency is not over.
+// The scan has to load every record, but leaves each one unchanged because its maximum latency has not yet elapsed.
 func TestScanGetsPastAPageThatOutlastsAnInvocation(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {

@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// Whoever meets a record that another reconciler has, or that waits for its message, checks again exactly when
-// something can be done.
+// If a record is reserved by another reconciler or is waiting for its message to be redelivered, the reconciler checks
+// it again as soon as it can act on it.
 func TestLookingAgainInTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -51,7 +51,8 @@ func TestLookingAgainInTime(t *testing.T) {
 	})
 }
 
-// The owner's last word lands between the read and the reservation: the maximum latency counts from it.
+// The owner's final write lands after the reconciler reads the record but before it reserves it. The maximum latency
+// must be measured from that write.
 func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -64,7 +65,7 @@ func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 		go func() {
 			defer close(ended)
 			dedupetest.RunHandler(t.Context(), op, inStep(func(context.Context, string) (string, error) {
-				store.failing(func(string) error { return errDown }) // its renewals fail
+				store.failing(func(string) error { return errDown }) // Make the owner's lease renewals fail.
 				<-report
 				store.failing(func(string) error { return nil })
 				return "", errClosed
@@ -73,7 +74,7 @@ func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 		}()
 		mine := &counted{Store: store.Store}
 		mine.failing(func(call string) error {
-			if call == "swap" && wrote.IsZero() { // the reconciler has read; now the owner writes
+			if call == "swap" && wrote.IsZero() { // The reconciler has read the record, so let the owner write.
 				close(report)
 				<-ended
 			}
@@ -96,7 +97,7 @@ func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 	})
 }
 
-// Records of other operations, and those that are left to operators, cost nothing or next to nothing.
+// The reconciler rarely or never loads records that belong to other operations or are waiting for an operator.
 func TestWhatIsNotOursIsNotRead(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -109,7 +110,7 @@ func TestWhatIsNotOursIsNotRead(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if i > 0 { // one stays in progress, one is listed
+			if i > 0 { // The first record stays in progress, and the other two need attention.
 				dedupetest.RunHandler(t.Context(), a.Operation,
 					inStep(func(context.Context, string) (string, error) { return "", errClosed }))
 			}
@@ -127,13 +128,13 @@ func TestWhatIsNotOursIsNotRead(t *testing.T) {
 		if b.lookups() != 1 {
 			t.Errorf("%d lookups, want one", b.lookups())
 		}
-		if n := store.loads.Load(); n > 10 { // before and after the maximum latency, and now and again
+		if n := store.loads.Load(); n > 10 { // Allow for reads around the maximum latency and occasional rechecks.
 			t.Errorf("%d reads in two hours and a half, want at most 10", n)
 		}
 	})
 }
 
-// More hints than a reconciler remembers: what does not fit is left to the list.
+// The reconciler buffers a limited number of enqueued keys. It drops the rest and relies on the attention list instead.
 func TestHintsAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -151,7 +152,7 @@ func TestHintsAreBounded(t *testing.T) {
 	})
 }
 
-// A callback that panics ends nothing, and neither does a stop look like an outage.
+// A panic in the Observe callback does not stop the reconciler, and a shutdown is not reported as an error.
 func TestObserveAndStop(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -173,7 +174,7 @@ func TestObserveAndStop(t *testing.T) {
 	})
 }
 
-// However often nobody knows, the pause stays at its longest.
+// Once the backoff between lookups reaches its maximum, it stays there no matter how many more lookups fail.
 func TestLongestPause(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// counted counts the reads of operations, and fails as it is told.
+// counted is a store that supports fault injection and counts record loads, excluding checkpoints.
 type counted struct {
 	*memstore.Store
 
@@ -63,7 +63,7 @@ func (c *counted) CompareAndSwap(
 func (c *counted) List(ctx context.Context, q store.Query) (store.Page, error) {
 	call := "scan"
 	if q.Attention || q.AwaitingRelay {
-		call, q.Limit = "troubled", min(q.Limit, 3) // short pages
+		call, q.Limit = "troubled", min(q.Limit, 3) // Force pagination.
 	}
 	if err := c.err(call); err != nil {
 		return store.Page{}, err
@@ -73,7 +73,7 @@ func (c *counted) List(ctx context.Context, q store.Query) (store.Page, error) {
 
 var errDown = errors.New("the store is down")
 
-// skewed knows that this machine's clock is ahead of its own.
+// skewed is a store that reports the local clock as being ahead of the store's clock.
 type skewed struct {
 	*memstore.Store
 
@@ -88,7 +88,7 @@ func (s skewed) Describe() store.Capabilities {
 
 func (s skewed) ClockSkew() (time.Duration, bool) { return s.ahead, true }
 
-// longList lists many records that are left to operators.
+// longList is a store whose attention list has many records, all of them waiting for an operator.
 type longList struct {
 	*counted
 
@@ -128,12 +128,12 @@ func (l longList) List(ctx context.Context, q store.Query) (got store.Page, err 
 	return got, nil
 }
 
-// bare lists nothing.
+// bare is a store that does not support listing.
 type bare struct{ store.Store }
 
 func (bare) Describe() store.Capabilities { return store.Capabilities{} }
 
-// faultySegment panics when one of its segments is looked through.
+// faultySegment is a store that panics when the given segment is scanned.
 type faultySegment struct {
 	*memstore.Store
 

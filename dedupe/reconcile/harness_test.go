@@ -25,20 +25,21 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// step has the name of the operation, as the step of a Call has.
+// step is the step name used in these tests. It matches the operation name, as it does for a consumer.Call.
 const step = "pay"
 
 const reconcileGroup = "the shop"
 
-// maxLatency and the skew margin of 5 s make a minute. So a record is due two minutes after its owner's last renewal.
+// maxLatency plus the 5 s clock skew margin is one minute. With the one-minute lease, a record is therefore due for a
+// lookup two minutes after its owner's last renewal.
 const maxLatency = 55 * time.Second
 
-// A config has a reconciler's settings, and the values that replace those of its client.
+// A config holds a reconciler's settings along with overrides for its client's settings.
 type config struct {
 	reconcile.Config
 	engine.Timeouts
 
-	Logger *slog.Logger // replaces the client's
+	Logger *slog.Logger // overrides the client's logger
 }
 
 var (
@@ -93,7 +94,7 @@ func newTestReconciler(t *testing.T, client *dedupe.Client, by dedupe.Recovery, 
 
 func keyOf(id any) dedupe.Key { return dedupe.Key{Operation: "pay", ID: fmt.Sprintf("k-%v", id)} }
 
-// claim claims as a consumer.Call does, so a lookup function that finds the step completes the operation.
+// claim claims an operation the way consumer.Call does, so that a lookup that finds the step completes the operation.
 func claim(t *testing.T, client *dedupe.Client, id any) engine.ClaimResult {
 	t.Helper()
 	a, err := dedupetest.EngineOf(client).Claim(t.Context(),
@@ -104,7 +105,7 @@ func claim(t *testing.T, client *dedupe.Client, id any) engine.ClaimResult {
 	return a
 }
 
-// dies claims, runs the handler, and is never heard of again.
+// dies simulates a worker that claims an operation, runs the handler and crashes before recording the outcome.
 func dies(t *testing.T, client *dedupe.Client, id any, handler func(ctx context.Context, op *dedupe.Operation)) {
 	t.Helper()
 	gone := make(chan struct{})
@@ -123,7 +124,7 @@ func dies(t *testing.T, client *dedupe.Client, id any, handler func(ctx context.
 	<-done
 }
 
-// begins is a handler that dies after starting its step, having paid or not.
+// begins returns a handler whose step starts but gets no response. If pays is true, the payment is made anyway.
 func begins(t *testing.T, b *bank, pays bool) func(context.Context, *dedupe.Operation) {
 	t.Helper()
 	return func(ctx context.Context, op *dedupe.Operation) {
@@ -140,14 +141,14 @@ func begins(t *testing.T, b *bank, pays bool) func(context.Context, *dedupe.Oper
 	}
 }
 
-// suspects leaves a record that is on the list, because its step got no response.
+// suspects creates a record that needs attention because its step got no response.
 func suspects(t *testing.T, client *dedupe.Client, id any) {
 	t.Helper()
 	dedupetest.RunHandler(t.Context(), claim(t, client, id).Operation,
 		inStep(func(context.Context, string) (string, error) { return "", errClosed }))
 }
 
-// inStep is a handler with one step, whose id it returns.
+// inStep returns a handler that runs effect as its only step and returns the provider ID.
 func inStep(effect engine.EffectFunc) dedupetest.Handler {
 	return func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 		id, err := dedupe.Step(ctx, op, step, effect)
@@ -155,7 +156,7 @@ func inStep(effect engine.EffectFunc) dedupetest.Handler {
 	}
 }
 
-// pay runs an operation to its end, as a redelivery would; it reports the state afterwards.
+// pay simulates a redelivery: it runs the operation if it can be claimed, and returns the resulting state.
 func pay(t *testing.T, client *dedupe.Client, b *bank, id any) store.State {
 	t.Helper()
 	a := claim(t, client, id)
@@ -179,12 +180,12 @@ func stateOf(t *testing.T, client *dedupe.Client, id any) store.State {
 	return recordOf(t, client, id).State
 }
 
-// bank is a provider that recognizes no key by itself: each request pays, unless its key is void.
+// bank is a fake provider that does not deduplicate: every request makes a payment unless its key has been voided.
 type bank struct {
 	fakebank.Provider
 
 	mu       sync.Mutex
-	lookedUp []string // keys of operations, in the order of the lookups
+	lookedUp []string // operation IDs, in the order they were looked up
 }
 
 func newBank() *bank { return &bank{} }
@@ -222,7 +223,7 @@ func (b *bank) respond(q reconcile.Query, void bool) (id string, found bool, _ e
 	defer b.mu.Unlock()
 	b.lookedUp = append(b.lookedUp, q.OperationKey.ID)
 	if void {
-		_ = b.Void(q.DownstreamKey) // Only a journal can fail.
+		_ = b.Void(q.DownstreamKey) // Void cannot fail because this provider has no journal.
 	}
 	if b.HasPaid(q.DownstreamKey) {
 		return "found", true, nil
@@ -230,7 +231,7 @@ func (b *bank) respond(q reconcile.Query, void bool) (id string, found bool, _ e
 	return "", false, nil
 }
 
-// watch keeps what a reconciler tells.
+// watch records the events that a reconciler emits.
 type watch struct {
 	mu     sync.Mutex
 	events []reconcile.Event
@@ -243,7 +244,7 @@ func (w *watch) observe(_ context.Context, e reconcile.Event) {
 	w.events, w.at = append(w.events, e), append(w.at, time.Now())
 }
 
-// snapshot is all of it, for a test whose reconciler goes on.
+// snapshot returns a copy of the events so far. It is safe to call while the reconciler is running.
 func (w *watch) snapshot() []reconcile.Event {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -261,7 +262,7 @@ func (w *watch) of(kind reconcile.Kind) (n int) {
 	return n
 }
 
-// running starts a reconciler and ends it, and waits for it, with the test.
+// startReconciler runs r in the background. The returned function stops it and waits for it to exit.
 func startReconciler(t *testing.T, r *testReconciler) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -278,15 +279,15 @@ func startReconciler(t *testing.T, r *testReconciler) (stop func()) {
 	}
 }
 
-// counts are the totals of a reconciler's events.
+// counts tallies a reconciler's events by kind.
 type counts struct {
-	Completed, Found, Retryable int64 // the kinds of KindResolved
-	StillUnknown, Hung, HungNow int64 // each is a part of the one before
+	Completed, Found, Retryable int64 // KindResolved events, by result
+	StillUnknown, Hung, HungNow int64 // each is a subset of the previous one
 	Discarded, GivenUp, Listed  int64
 	Sent, NotSent, Errors       int64
 }
 
-// A testReconciler remembers its events.
+// A testReconciler is a Reconciler that records the events it emits.
 type testReconciler struct {
 	*reconcile.Reconciler
 

@@ -13,7 +13,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// exhaust fails the only attempt of an operation. Its handler is a Job, unless the recovery needs steps.
+// exhaust runs an operation that is allowed one attempt and makes that attempt fail. The operation is claimed as a Job
+// unless the recovery requires steps.
 func exhaust(t *testing.T, records store.Store, recovery dedupe.Recovery, id int) {
 	t.Helper()
 	eng := dedupetest.EngineOf(newClientWith(t, records, recovery, dedupe.Config{MaxAttempts: 1}))
@@ -61,7 +62,8 @@ func TestExhaustedOperationNeedsAnOperatorUnlessOnlyAJobHasRunIt(t *testing.T) {
 	}
 }
 
-// sharedBacklogs returns the backlogs of two reconcilers. One reads the list, and the other adopts its count.
+// sharedBacklogs runs two reconcilers and returns their backlogs. Only one of them reads the attention list, and the
+// other reuses its counts.
 func sharedBacklogs(t *testing.T, client *dedupe.Client, recovery dedupe.Recovery) []reconcile.Backlog {
 	t.Helper()
 	first, second := newTestReconciler(t, client, recovery, config{}), newTestReconciler(t, client, recovery, config{})
