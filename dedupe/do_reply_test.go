@@ -25,7 +25,7 @@ func wantAction(t *testing.T, client *dedupe.Client, err error, want dedupe.Acti
 	t.Helper()
 	reply, err := dedupetest.Do(t.Context(), client, key, hundred, give(receipt{"r1"}, err))
 	if reply.Action != want || want == dedupe.ActionRetry && reply.RetryAfter <= 0 {
-		t.Errorf("got %+v, %v; want %v, and a wait before a retry", reply, err, want)
+		t.Errorf("got %+v, %v; want %v, with a positive RetryAfter if it is a retry", reply, err, want)
 	}
 	return reply
 }
@@ -38,12 +38,12 @@ func TestDoSaysWhatBecomesOfTheMessage(t *testing.T) {
 		err           error
 		first, second dedupe.Action
 	}{
-		"done":                      {nil, remove, remove},
-		"declined":                  {dedupe.Permanent(boom), dead, dead},
-		"unknown":                   {dedupe.Unknown(boom), retry, retry},
-		"exhausted":                 {boom, retry, dead},
-		"rejection of an inner Do":  {&engine.Error{Err: dedupe.ErrKeyReuse}, retry, dead},
-		"lost value of an inner Do": {&engine.Error{Err: dedupe.ErrNoResult}, retry, dead},
+		"done":                       {nil, remove, remove},
+		"declined":                   {dedupe.Permanent(boom), dead, dead},
+		"unknown":                    {dedupe.Unknown(boom), retry, retry},
+		"exhausted":                  {boom, retry, dead},
+		"key reuse in a nested Do":   {&engine.Error{Err: dedupe.ErrKeyReuse}, retry, dead},
+		"no result from a nested Do": {&engine.Error{Err: dedupe.ErrNoResult}, retry, dead},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := dedupe.Config{MaxAttempts: 2}
@@ -135,7 +135,7 @@ func TestDoTellsRequestsApartOrRejectsThem(t *testing.T) {
 	}{
 		"the same bytes":      {first: protobuf, second: protobuf},
 		"the same JSON value": {first: `{"a":1,"b":2}`, second: `{"b":2, "a":1}`},
-		"other bytes":         {first: "\"a\xff\"", second: "\"a\xfe\"", want: dedupe.ErrKeyReuse},
+		"different bytes":     {first: "\"a\xff\"", second: "\"a\xfe\"", want: dedupe.ErrKeyReuse},
 		"bytes after JSON":    {first: `{}`, second: protobuf, want: dedupe.ErrKeyReuse},
 		"JSON after bytes":    {first: protobuf, second: `{}`, want: dedupe.ErrKeyReuse},
 		"bytes with Volatile": {first: `{}`, second: "text", volatile: []string{"/a"}, want: fingerprint.ErrMalformed},

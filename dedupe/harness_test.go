@@ -210,7 +210,7 @@ func (w *harness) finish(h payout) dedupe.Reply[string] {
 			return reply
 		}
 	}
-	w.t.Fatalf("the operation never ends: %+v", w.record())
+	w.t.Fatalf("the operation did not finish after 20 deliveries: %+v", w.record())
 	return dedupe.Reply[string]{}
 }
 
@@ -223,7 +223,7 @@ func (w *harness) resolve(rec store.Record) {
 	}
 	direct := dedupetest.CloneClientWithStore(w.t, w.client, w.faultyStore.MapStore)
 	if _, err := dedupetest.EngineOf(direct).ApplyEvent(w.t.Context(), rec, resolution); err != nil {
-		w.t.Errorf("the operator's resolution: %v", err)
+		w.t.Errorf("resolving as an operator: %v", err)
 	}
 }
 
@@ -254,7 +254,7 @@ func (w *harness) want(what string, list *[]string, want string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if got := strings.Join(*list, " "); got != want {
-		w.t.Errorf("got the %s %q, want %q", what, got, want)
+		w.t.Errorf("got %s %q, want %q", what, got, want)
 	}
 }
 

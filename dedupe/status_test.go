@@ -18,7 +18,7 @@ func (w *harness) wantStatus(state dedupe.State, ids map[string]string) dedupe.S
 	w.t.Helper()
 	got, err := dedupe.StatusOf[string](w.t.Context(), w.client, key)
 	if err != nil || got.State != state || !maps.Equal(got.ProviderIDs, ids) {
-		w.t.Errorf("got %+v and the error %v, want %s with the ids %v", got, err, state, ids)
+		w.t.Errorf("got %+v and error %v, want %s with provider IDs %v", got, err, state, ids)
 	}
 	return got
 }
@@ -33,7 +33,7 @@ func TestStatusTellsTheStoryForTheWholeWindow(t *testing.T) {
 		_, _ = w.deliver(w.steps("reserve", "pay"), dedupe.Labels(labels))
 		got := w.wantStatus(dedupe.StateRetryable, map[string]string{"reserve": "id-reserve"})
 		if got.HasValue || !got.EndedAt.IsZero() {
-			t.Errorf("got %+v, want neither a value nor an end", got)
+			t.Errorf("got %+v, want no value and no end time", got)
 		}
 
 		ended := time.Now()
@@ -68,7 +68,7 @@ func TestStatusShowsDeclines(t *testing.T) {
 		})
 		got := w.wantStatus(dedupe.StateCompleted, map[string]string{"reserve": "id-reserve"})
 		if !maps.Equal(got.Declines, want) {
-			t.Errorf("after a completed step: got the declines %v, want %v", got.Declines, want)
+			t.Errorf("after a completed step: got declines %v, want %v", got.Declines, want)
 		}
 	})
 }
@@ -82,7 +82,7 @@ func TestStatusHasNoDeclineReasonIfTheResultMustNotBeStored(t *testing.T) {
 				return dedupe.Result{Replay: store.ReplayNever}, err
 			})
 		if got := w.wantStatus(dedupe.StateDeclined, nil).Declines; !maps.Equal(got, map[string]string{"pay": ""}) {
-			t.Errorf("got the declines %v, want the step without its reason", got)
+			t.Errorf("got declines %v, want the step without its reason", got)
 		}
 	})
 }
@@ -112,7 +112,7 @@ func TestStatusSaysFailedOnlyIfNothingHappened(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := w.wantStatus(dedupe.StatePartial, reserved); got.Reason != "paid by cheque" {
-			t.Errorf("got the reason %q, want the operator's", got.Reason)
+			t.Errorf("got reason %q, want the operator's reason", got.Reason)
 		}
 	})
 }
@@ -134,11 +134,11 @@ func TestTerminatedOperationNeitherRunsNorCountsAsFailed(t *testing.T) {
 			})
 			isTerminated := errors.Is(err, dedupe.ErrTerminated) && !errors.Is(err, dedupe.ErrFailed)
 			if !isTerminated || reply.Action != dedupe.ActionDeadLetter {
-				t.Errorf("after %v: got %v and %v, want a dead letter that forbids a new key",
+				t.Errorf("after %v: got %v and %v, want a dead letter and ErrTerminated, but not ErrFailed",
 					faults, reply.Action, err)
 			}
 			if got := w.wantStatus(dedupe.StateTerminated, nil); got.Reason != "paid by check" || got.EndedAt.IsZero() {
-				t.Errorf("after %v: got %+v, want the operator's reason and an end", faults, got)
+				t.Errorf("after %v: got %+v, want the operator's reason and an end time", faults, got)
 			}
 		})
 	}
@@ -192,7 +192,7 @@ func TestStatusHasNoIDsOfAResultThatMustNotBeStored(t *testing.T) {
 				return dedupe.Result{Body: []byte(token), Replay: store.ReplayNever}, err
 			})
 		if got := w.wantStatus(dedupe.StateCompleted, map[string]string{"pay": ""}); err != nil || got.HasValue {
-			t.Errorf("got %+v and the error %v, want no value", got, err)
+			t.Errorf("got %+v and error %v, want no value", got, err)
 		}
 	})
 }
@@ -203,7 +203,7 @@ func TestStatusKeepsTheStateIfTheValueHasAnotherType(t *testing.T) {
 		_, _ = w.deliver(w.steps("pay"))
 		got, err := dedupe.StatusOf[int](t.Context(), w.client, key)
 		if !errors.Is(err, dedupe.ErrNoResult) || got.State != dedupe.StateCompleted || got.HasValue {
-			t.Errorf("got %+v and the error %v, want done without a value, and ErrNoResult", got, err)
+			t.Errorf("got %+v and error %v, want StateCompleted, no value and ErrNoResult", got, err)
 		}
 		if _, err = dedupe.StatusOf[int](t.Context(), w.client, dedupe.Key{Operation: "refund"}); err == nil {
 			t.Error("got no error for a key without an id")
@@ -217,7 +217,7 @@ func TestStatusReadsAKeyFromABody(t *testing.T) {
 		fromBody := dedupe.Key{Operation: "refund", ID: "ann@example.com,café 50%"}
 		got, err := dedupe.StatusOf[string](t.Context(), w.client, fromBody)
 		if err != nil || got.State != dedupe.StateNotSeen {
-			t.Errorf("got %+v and the error %v, want a look at the record", got, err)
+			t.Errorf("got %+v and error %v, want StateNotSeen and no error", got, err)
 		}
 	})
 }
@@ -230,7 +230,7 @@ func TestStatusRejectsAnIDThatAWorkerWouldRespell(t *testing.T) {
 		for _, id := range []string{"sale ", "order\t17", strings.Repeat("x", 256)} {
 			_, err := dedupe.StatusOf[string](t.Context(), w.client, dedupe.Key{Operation: "refund", ID: id})
 			if !errors.Is(err, store.ErrMalformedKey) {
-				t.Errorf("%s: got %v, want a malformed key", id, err)
+				t.Errorf("%s: got %v, want ErrMalformedKey", id, err)
 			}
 		}
 	})

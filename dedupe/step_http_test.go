@@ -46,7 +46,7 @@ func TestMiddlewareStoresNo402WhileAStepIsInDoubt(t *testing.T) {
 			r.Header.Set("Idempotency-Key", "k-1234567890123456")
 			r.Header.Set("Content-Type", "application/json")
 			if h.ServeHTTP(got, r); got.Code == 402 {
-				t.Errorf("the client got 402 %q after the effects %v", got.Body, w.effects)
+				t.Errorf("the client got 402 %q although steps %v took effect", got.Body, w.effects)
 			}
 		}
 	}, "SameKey")
@@ -89,7 +89,7 @@ func TestRequestsBeyondTheFirstAreLogged(t *testing.T) {
 		"one request":             {nil, []string{bank}, ""},
 		"tokens and one request":  {[]string{bank, bank}, []string{bank}, ""},
 		"a retry":                 {nil, []string{bank, bank}, "blocked a second HTTP request"},
-		"a retry at another host": {nil, []string{bank, spare}, "twice: make one request"},
+		"a retry to another host": {nil, []string{bank, spare}, "twice: make one request"},
 		"a retry with ReadOnly":   {[]string{bank, bank}, nil, "twice: all its requests used provider.ReadOnly"},
 	} {
 		var log bytes.Buffer
@@ -97,7 +97,7 @@ func TestRequestsBeyondTheFirstAreLogged(t *testing.T) {
 			return "id", errors.Join(postAll(provider.ReadOnly(ctx), c.readOnly...), postAll(ctx, c.urls...))
 		})
 		if got := log.String(); !strings.Contains(got, c.want) || c.want == "" && strings.Contains(got, "WARN") {
-			t.Errorf("%s: got the log %q, want %q", name, got, c.want)
+			t.Errorf("%s: got log %q, want %q", name, got, c.want)
 		}
 	}
 }

@@ -68,12 +68,12 @@ func TestStepNeedsAnOperation(t *testing.T) {
 func TestRenamedOrMovedStepIsRejected(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ fault, steps string }{
-		"a completed step is renamed":   {"down", "debit pay"},
-		"a completed step is moved":     {"down", "pay reserve"},
-		"a completed step is removed":   {"down", "pay"},
-		"a step comes first":            {"down", "debit reserve pay"},
-		"an interrupted one is renamed": {"timeout", "reserve debit"},
-		"a crashed one is renamed":      {"crash", "reserve debit"},
+		"a completed step is renamed":    {"down", "debit pay"},
+		"a completed step is moved":      {"down", "pay reserve"},
+		"a completed step is removed":    {"down", "pay"},
+		"a new step is prepended":        {"down", "debit reserve pay"},
+		"an interrupted step is renamed": {"timeout", "reserve debit"},
+		"a crashed step is renamed":      {"crash", "reserve debit"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			forEachHarness(t, func(t *testing.T, w *harness) {
@@ -82,7 +82,7 @@ func TestRenamedOrMovedStepIsRejected(t *testing.T) {
 				w.finish(ignoringErrors(w, strings.Fields(c.steps)...))
 				w.wantRequests("reserve pay")
 				if rec := w.record(); !strings.Contains(rec.Reason, "change it back") && w.policy.Name != "AtMostOnce" {
-					t.Errorf("got the reason %q, want the advice to change it back", rec.Reason)
+					t.Errorf("got reason %q, want advice to revert the handler", rec.Reason)
 				}
 				w.finish(w.steps("reserve", "pay"))
 				w.wantEnd("reserve pay", "completed")
@@ -119,7 +119,7 @@ func TestSendAndTransactionAreRejectedInsideAStep(t *testing.T) {
 			return id, errors.Join(err, outbox.Send(ctx, op, dedupe.OutboxMessage{To: "after"}))
 		})
 		if sent := w.sender.Sent; err != nil || len(sent) != 1 || len(sent[0].Messages) != 1 {
-			t.Errorf("got %v and sent %+v, want only the message after the step", err, sent)
+			t.Errorf("got %v and sent %+v, want only the message that was added after the step", err, sent)
 		}
 	})
 }
@@ -137,7 +137,7 @@ func TestReplayCanBeForbiddenInsideAStep(t *testing.T) {
 			return "a secret", err
 		})
 		if body := w.record().Result.Body; err != nil || len(body) > 0 {
-			t.Errorf("got %v and the stored body %q, want none", err, body)
+			t.Errorf("got %v and stored body %q, want no error and no body", err, body)
 		}
 	}, "SameKey")
 }

@@ -51,7 +51,7 @@ func TestFileReusesTheKeyAfterARestart(t *testing.T) {
 	}
 	other := keyFor(t, again, "refund-2")
 	if other == first {
-		t.Error("two operations got one key")
+		t.Error("two operations got the same key")
 	}
 	if got := files(t, dir); len(got) != 2 {
 		t.Errorf("got files %q, want one for each operation", got)
@@ -75,7 +75,7 @@ func TestFileRaceOfGoroutines(t *testing.T) {
 	wg.Wait()
 	for _, key := range got {
 		if key == "" || key != got[0] {
-			t.Fatalf("got keys %q, want one", got)
+			t.Fatalf("got keys %q, want them all to be the same", got)
 		}
 	}
 	if left := files(t, dir); len(left) != 1 {
@@ -146,7 +146,7 @@ func TestFile_AnyOperationName(t *testing.T) {
 		t.Errorf("got %d keys in %d files for %d operations", len(seen), len(files(t, dir)), len(operations))
 	}
 	if outside := files(t, filepath.Dir(dir)); len(outside) != 1 {
-		t.Errorf("got %q beside the directory", outside)
+		t.Errorf("the parent directory contains %q, want only the store's directory", outside)
 	}
 }
 
@@ -191,7 +191,7 @@ func TestFile_Rejections(t *testing.T) {
 	}
 	for _, name := range []string{"", file, filepath.Join(dir, "missing", "below")} {
 		if _, err := keys.NewFileStore(name); err == nil {
-			t.Errorf("File(%q): got no error", name)
+			t.Errorf("NewFileStore(%q): got no error", name)
 		}
 	}
 
@@ -227,7 +227,7 @@ func TestFileTellsWhenAnOperationWasMade(t *testing.T) {
 	dir := t.TempDir()
 	store := newFile(t, dir)
 	if made, err := store.CreatedAt(t.Context(), "refund-1"); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("before it is made: got %v, %v; want %v", made, err, fs.ErrNotExist)
+		t.Errorf("before the key is saved: got %v, %v; want %v", made, err, fs.ErrNotExist)
 	}
 	keyFor(t, store, "refund-1")
 	old := time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC)

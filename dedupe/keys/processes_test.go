@@ -135,7 +135,7 @@ func TestManyProcesses(t *testing.T) {
 		}
 	}
 	if want := processes * 1000 * len(makers()); len(seen) != want {
-		t.Errorf("got %d different keys, want %d", len(seen), want)
+		t.Errorf("got %d distinct keys, want %d", len(seen), want)
 	}
 }
 

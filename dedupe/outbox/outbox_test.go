@@ -29,11 +29,13 @@ func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
 	client := newClient(t, reg, dedupe.AtLeastOnce(), office.DedupeConfig())
 	rec := completing(t, client, dedupe.Result{Status: 201}, sendingTo(t, "mails", "accounting"))
 	if len(office.Sent) != 0 || !rec.HasUnsentMessages() || rec.Outbox.Count != 2 {
-		t.Fatalf("sent %d before anybody asked; the record says %d to send", len(office.Sent), rec.Outbox.Count)
+		t.Fatalf("before SendOutbox: got %d sends and %d stored messages, want 0 and 2",
+			len(office.Sent), rec.Outbox.Count)
 	}
 	rec, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, false)
 	if err != nil || rec.HasUnsentMessages() || reg.Get(key).HasUnsentMessages() || len(office.Sent) != 1 {
-		t.Fatalf("%v, still to send: %v, sent %d", err, rec.HasUnsentMessages(), len(office.Sent))
+		t.Fatalf("got error %v, unsent %v and %d sends, want one successful send",
+			err, rec.HasUnsentMessages(), len(office.Sent))
 	}
 	d := office.Sent[0]
 	if d.Key != key || d.Replayed || len(d.Messages) != 2 ||
@@ -44,16 +46,16 @@ func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
 	}
 	for _, m := range d.Messages {
 		if m.ID == "" || m.Key != m.ID {
-			t.Errorf("id %q, key %q: want an id, and it for the key", m.ID, m.Key)
+			t.Errorf("got ID %q and key %q, want a non-empty ID that is also used as the key", m.ID, m.Key)
 		}
 	}
 	if d.Messages[0].ID == d.Messages[1].ID {
-		t.Error("two messages have one id")
+		t.Error("two messages have the same ID")
 	}
 	reg.TakeCallCounts()
 	again, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), claim(t, client, bodyA).Record, true)
 	if err != nil || again.HasUnsentMessages() || len(office.Sent) != 1 {
-		t.Errorf("%v, sent %d times", err, len(office.Sent))
+		t.Errorf("got error %v and %d sends, want no error and no new send", err, len(office.Sent))
 	}
 	if loads, swaps := reg.TakeCallCounts(); loads != 0 || swaps != 1 {
 		t.Errorf("a duplicate costs %d reads and %d writes, want one write", loads, swaps)
@@ -68,17 +70,18 @@ func TestMessagesAreSentAgainWithTheSameIDs(t *testing.T) {
 	rec := completing(t, client, dedupe.Result{}, sendingTo(t, "mails"))
 	if _, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, false); !errors.Is(err, errStore) ||
 		!reg.Get(key).HasUnsentMessages() {
-		t.Fatalf("got %v, unsent %v; want the sender's error, and unsent still", err, reg.Get(key).HasUnsentMessages())
+		t.Fatalf("got %v, unsent %v; want the sender's error and unsent true", err, reg.Get(key).HasUnsentMessages())
 	}
 	if _, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), claim(t, client, bodyA).Record, true); err != nil {
 		t.Fatal(err)
 	}
 	first, second := office.Sent[0], office.Sent[1]
 	if first.Messages[0].ID != second.Messages[0].ID || first.Replayed || !second.Replayed {
-		t.Errorf("first %+v, then %+v", first, second)
+		t.Errorf("got %+v, then %+v; want the same message ID, with only the second batch marked Replayed",
+			first, second)
 	}
 	if reg.Get(key).HasUnsentMessages() {
-		t.Error("unsent still")
+		t.Error("the record still has unsent messages")
 	}
 }
 
@@ -108,7 +111,8 @@ func TestNothingIsSentOfAFailedHandler(t *testing.T) {
 		})
 		_, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), s.Record, false)
 		if err != nil || len(office.Sent) != 0 || reg.Get(key).Outbox.Count != 0 {
-			t.Errorf("%v: sent %d, %d stored, %v", herr, len(office.Sent), reg.Get(key).Outbox.Count, err)
+			t.Errorf("%v: got %d sends, %d stored messages, error %v",
+				herr, len(office.Sent), reg.Get(key).Outbox.Count, err)
 		}
 	}
 }
@@ -120,11 +124,11 @@ func TestMalformedMessages(t *testing.T) {
 		o    dedupe.OutboxMessage
 		want string
 	}{
-		"nowhere": {dedupe.OutboxMessage{}, "no destination"},
+		"no destination": {dedupe.OutboxMessage{}, "no destination"},
 		"too large": {
 			dedupe.OutboxMessage{To: "q", Body: []byte(incompressible(engine.MaxOutboxBytes * 2))}, "send a reference",
 		},
-		"large values": {
+		"large attributes": {
 			dedupe.OutboxMessage{
 				To: "q", Attributes: map[string]string{"a": strings.Repeat("x", engine.MaxOutboxBytes)},
 			},
@@ -144,7 +148,7 @@ func TestMalformedMessages(t *testing.T) {
 		half := dedupe.OutboxMessage{To: "q", Body: random(engine.MaxOutboxBytes * 3 / 5)}
 		err := errors.Join(outbox.Send(ctx, op, half), outbox.Send(ctx, op, half))
 		if err == nil || !strings.Contains(err.Error(), "send a reference") {
-			t.Errorf("two that are too large together: got %v", err)
+			t.Errorf("two messages that together exceed the size limit: got %v, want a size error", err)
 		}
 		return errors.New("again")
 	})
@@ -155,14 +159,14 @@ func TestMalformedMessages(t *testing.T) {
 			}
 		}
 		if err := outbox.Send(ctx, op, dedupe.OutboxMessage{To: "q"}); err == nil {
-			t.Error("one more than allowed is accepted")
+			t.Error("Send accepted more than MaxOutboxMessages messages")
 		}
 		return nil
 	})
 	nobody := newClient(t, newMapStore(), byMode["rerun"], dedupe.Config{})
 	inHandler(t, nobody, func(ctx context.Context, op *dedupe.Operation) error {
 		if err := outbox.Send(ctx, op, dedupe.OutboxMessage{To: "q"}); !errors.Is(err, dedupe.ErrMisconfigured) {
-			t.Errorf("without a sender: got %v", err)
+			t.Errorf("without a sender: got %v, want ErrMisconfigured", err)
 		}
 		return nil
 	})
@@ -177,11 +181,11 @@ func TestMessagesAreSealed(t *testing.T) {
 	client := newClient(t, reg, dedupe.AtLeastOnce(), cfg)
 	rec := completing(t, client, dedupe.Result{}, sendingTo(t, "mails"))
 	if strings.Contains(string(reg.Get(key).Result.OutboxMessages[0].Body), "paid") {
-		t.Error("the record holds the body as it is")
+		t.Error("the record contains the body in plaintext")
 	}
 	_, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, false)
 	if err != nil || string(office.Sent[0].Messages[0].Body) != "paid" || office.Sent[0].Messages[0].Encoding != "" {
-		t.Errorf("%v, sent %+v", err, office.Sent)
+		t.Errorf("got error %v and sent %+v, want the original message", err, office.Sent)
 	}
 }
 
@@ -200,14 +204,14 @@ func TestDoSends(t *testing.T) {
 			})
 	}
 	if _, err := do(); !errors.Is(err, errStore) {
-		t.Errorf("got %v, want what the sender says", err)
+		t.Errorf("got %v, want the sender's error", err)
 	}
 	got, err := do()
 	if err != nil || got.Value != "done" || runs != 1 || len(office.Sent) != 2 || !office.Sent[1].Replayed {
 		t.Errorf("got %q, %v after %d runs; sent %d", got.Value, err, runs, len(office.Sent))
 	}
 	if _, err := do(); err != nil || len(office.Sent) != 2 {
-		t.Errorf("%v, sent %d times", err, len(office.Sent))
+		t.Errorf("got error %v and %d sends, want no error and no new send", err, len(office.Sent))
 	}
 }
 
@@ -220,7 +224,7 @@ func TestMessagesThatAreGoneAreNotSent(t *testing.T) {
 	rec.Result.OutboxMessages = nil
 	_, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, true)
 	if !errors.Is(err, dedupe.ErrNoResult) || !reg.Get(key).HasUnsentMessages() || len(office.Sent) != 0 {
-		t.Errorf("got %v, unsent %v", err, reg.Get(key).HasUnsentMessages())
+		t.Errorf("got %v, unsent %v; want an error and unsent true", err, reg.Get(key).HasUnsentMessages())
 	}
 }
 
@@ -232,7 +236,7 @@ func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
 	rec := completing(t, client, dedupe.Result{}, func(op *dedupe.Operation) {
 		for _, to := range []string{"nowhere", "panics"} {
 			if err := outbox.Send(t.Context(), op, dedupe.OutboxMessage{To: to, Body: []byte("paid")}); err == nil {
-				t.Errorf("a message to %q was taken", to)
+				t.Errorf("Send accepted a message to %q", to)
 			}
 		}
 		sendingTo(t, "mails")(op)
@@ -240,11 +244,11 @@ func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
 	last := p.checked[len(p.checked)-1]
 	if len(p.checked) != 3 || last.Key != key || len(last.Messages) != 1 ||
 		last.Messages[0].Attributes["Kind"] != "receipt" {
-		t.Errorf("the sender checked %+v", p.checked)
+		t.Errorf("the sender validated %+v, want three batches, ending with the receipt", p.checked)
 	}
 	_, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, false)
 	if err != nil || len(p.Sent) != 1 || len(p.Sent[0].Messages) != 1 || string(p.Sent[0].Messages[0].Body) != "paid" {
-		t.Errorf("%v; sent %+v, want the message that was taken, as it was given", err, p.Sent)
+		t.Errorf("got error %v and sent %+v, want only the valid message, unmodified", err, p.Sent)
 	}
 }
 
@@ -258,7 +262,7 @@ func TestSenderPanics(t *testing.T) {
 	rec := completing(t, client, dedupe.Result{}, sendingTo(t, "mails"))
 	if _, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, false); err == nil ||
 		!reg.Get(key).HasUnsentMessages() {
-		t.Errorf("got %v, unsent %v", err, reg.Get(key).HasUnsentMessages())
+		t.Errorf("got %v, unsent %v; want an error and unsent true", err, reg.Get(key).HasUnsentMessages())
 	}
 }
 
@@ -275,16 +279,16 @@ func TestOutboxMessagesOfAResolutionsResult(t *testing.T) {
 	}
 	_, err := resolve(dedupe.OutboxMessage{Body: []byte("to nobody")})
 	if err == nil || reg.Get(key).State != store.StateUnknown {
-		t.Errorf("a message to nobody was taken: %v, %v", err, reg.Get(key).State)
+		t.Errorf("a message without a destination was accepted: error %v, state %v", err, reg.Get(key).State)
 	}
 	rec, err := resolve(dedupe.OutboxMessage{To: "mails", Body: []byte("paid")})
 	if err != nil || !rec.HasUnsentMessages() {
-		t.Fatalf("%v, unsent %v", err, rec.HasUnsentMessages())
+		t.Fatalf("got %v, unsent %v; want no error and unsent true", err, rec.HasUnsentMessages())
 	}
 	_, err = dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, true)
 	if err != nil || len(office.Sent) != 1 || string(office.Sent[0].Messages[0].Body) != "paid" ||
 		office.Sent[0].Messages[0].ID == "" {
-		t.Errorf("%v, sent %+v", err, office.Sent)
+		t.Errorf("got error %v and sent %+v, want the original message", err, office.Sent)
 	}
 }
 
@@ -300,7 +304,7 @@ func TestOutboxMessagesInAHandlersResultAreReported(t *testing.T) {
 	rec := completing(t, client, dedupe.Result{OutboxMessages: []dedupe.OutboxMessage{{To: "mails"}}},
 		sendingTo(t, "accounting"))
 	if rec.Outbox.Count != 1 || !strings.Contains(log.String(), "outbox.Send") {
-		t.Errorf("%d to send, logged %q; want the one that was given to Send, and the other told",
+		t.Errorf("got %d stored messages and log %q, want only the one passed to Send and a log line about the other",
 			rec.Outbox.Count, log.String())
 	}
 }
@@ -318,7 +322,7 @@ func TestUnsentMessagesDoNotExpire(t *testing.T) {
 		rec, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, true)
 		left := time.Until(rec.ExpiresAt)
 		if err != nil || len(office.Sent) != 1 || left < 29*24*time.Hour || left > 30*24*time.Hour {
-			t.Errorf("%v, sent %d times, remembered for %v; want a window from now", err, len(office.Sent), left)
+			t.Errorf("got %v, %d sends and expiry in %v; want one send and a full window", err, len(office.Sent), left)
 		}
 	})
 }
@@ -351,7 +355,7 @@ func TestLateOwnersMessagesAreNotSentAfterAnOperatorHasResolved(t *testing.T) {
 		}
 		if _, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, false); err != nil ||
 			len(office.Sent) != 0 {
-			t.Errorf("%v, sent %d times", err, len(office.Sent))
+			t.Errorf("got error %v and %d sends, want no error and no new send", err, len(office.Sent))
 		}
 	})
 }

@@ -101,7 +101,7 @@ func (s *shop) wantCopies(t *testing.T, want string) {
 		got[body] = len(times)
 	}
 	if fmt.Sprint(got) != want {
-		t.Errorf("got the copies %v, want %s", got, want)
+		t.Errorf("got delivery counts %v, want %s", got, want)
 	}
 }
 
@@ -143,7 +143,7 @@ func TestRelaySendsTheOldestFirst(t *testing.T) {
 			s.leave(t, strconv.Itoa(n), dedupe.OutboxMessage{To: "tracking", Body: []byte(strconv.Itoa(n))})
 			time.Sleep(time.Minute)
 			if n == 0 && s.relay.RunOnce(t.Context()) == nil {
-				t.Fatal("got nil from the first pass, want the rejection")
+				t.Fatal("the first RunOnce returned nil, want the broker's error")
 			}
 		}
 		s.rejected = ""
@@ -269,11 +269,11 @@ func TestRelaysShareABacklog(t *testing.T) {
 		sent := d.sent()
 		t.Logf("the relays made %d sends", len(sent))
 		if len(sent) > backlog*3/2 {
-			t.Errorf("got %d sends of %d messages, want at most 1.5 for each", len(sent), backlog)
+			t.Errorf("got %d sends of %d messages, want at most 1.5 per message", len(sent), backlog)
 		}
 		slices.Sort(sent)
 		if got := len(slices.Compact(sent)); got != backlog {
-			t.Errorf("got %d different messages, want %d", got, backlog)
+			t.Errorf("got %d distinct messages, want %d", got, backlog)
 		}
 	})
 }
@@ -288,7 +288,7 @@ func TestScheduledPassDoesNotFlood(t *testing.T) {
 			for range 2 * 24 * 12 {
 				time.Sleep(5 * time.Minute)
 				if d.newRelay(t).RunOnce(t.Context()) == nil {
-					t.Fatalf("%s: got nil from a pass, want the failure", broken)
+					t.Fatalf("%s: RunOnce returned nil, want the send error", broken)
 				}
 			}
 			if got := len(d.sent()); got != 1 {
@@ -310,11 +310,11 @@ func TestReplaysDoNotFlood(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, err := dedupetest.EngineOf(d.client).SendOutbox(t.Context(), rec, true); err == nil {
-				t.Fatal("got nil, want the rejection")
+				t.Fatal("SendOutbox returned nil, want the broker's error")
 			}
 		}
 		if err := outbox.Flush(t.Context(), d.client, invoice(1)); err == nil || len(d.sent()) != 1 {
-			t.Errorf("got %v and %d copies at the healthy destination, want the rejection and 1", err, len(d.sent()))
+			t.Errorf("got %v and %d copies at the healthy destination, want an error and 1 copy", err, len(d.sent()))
 		}
 	})
 }
@@ -366,7 +366,7 @@ func TestRelayNeedsAClientFromNewClient(t *testing.T) {
 	t.Parallel()
 	for _, client := range []*dedupe.Client{nil, {}} {
 		if _, err := outbox.NewRelay(client, "ship"); err == nil || !strings.Contains(err.Error(), "dedupe.NewClient") {
-			t.Errorf("got %v, want an error that names dedupe.NewClient", err)
+			t.Errorf("got %v, want an error that mentions dedupe.NewClient", err)
 		}
 	}
 }
@@ -389,7 +389,7 @@ func TestRelayLogsTheRawKeyOnlyWithLogRawKeys(t *testing.T) {
 			s.run(t, time.Minute)
 			got := log.String()
 			if !strings.Contains(got, "operation=ship key_hash=") || strings.Contains(got, "parcel-3") != raw {
-				t.Errorf("LogRawKeys is %v, and the log is:\n%s", raw, got)
+				t.Errorf("unexpected log with LogRawKeys=%v:\n%s", raw, got)
 			}
 		})
 	}

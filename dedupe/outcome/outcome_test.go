@@ -25,12 +25,12 @@ func TestEachIncidentHasItsOwnName(t *testing.T) {
 		}
 		name := incident.String()
 		if name == "" || seen[name] {
-			t.Errorf("%s: got the name %q, want a unique one in Incident.Names", spec.Names[0], name)
+			t.Errorf("%s: got name %q, want a unique one in Incident.Names", spec.Names[0], name)
 		}
 		seen[name] = true
 		incident <<= 1
 	}
 	if all := (^outcome.Incident(0)).Names(); len(all) != len(seen) {
-		t.Errorf("got the names %q, want one for each of the %d constants", all, len(seen))
+		t.Errorf("got names %q, want one for each of the %d constants", all, len(seen))
 	}
 }

@@ -45,7 +45,7 @@ func TestErrorKeepsTheProvidersCodeAndNoOtherText(t *testing.T) {
 			t.Errorf("%s: got %v with %q, want %v with %q", c.body, r.State, r.Record.Reason, declined, want)
 		}
 		if left, _ := io.ReadAll(resp.Body); string(left) != c.body {
-			t.Errorf("the caller reads %q, want %q", left, c.body)
+			t.Errorf("the body left for the caller is %q, want %q", left, c.body)
 		}
 	}
 }

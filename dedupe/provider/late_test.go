@@ -43,9 +43,9 @@ func (b *bank) abandon(ctx context.Context) (finish func()) {
 func TestStepThatOnlyStopsWaitingIsInDoubt(t *testing.T) {
 	t.Parallel()
 	for name, gaveUp := range map[string]error{
-		"a breaker":          errors.New("the breaker timed out"),
-		"a timeout":          context.DeadlineExceeded,
-		"another connection": &net.OpError{Op: "read", Err: io.EOF},
+		"a circuit breaker":              errors.New("the breaker timed out"),
+		"a timeout":                      context.DeadlineExceeded,
+		"an error on another connection": &net.OpError{Op: "read", Err: io.EOF},
 	} {
 		onBothProtocols(t, name, func(t *testing.T, b *bank) {
 			var finish func()
@@ -79,7 +79,7 @@ func TestErrorOfATransportProvesThatNothingLeft(t *testing.T) {
 
 func TestRequestThatLeavesBetweenTheErrorAndTheStepsEndIsADoubt(t *testing.T) {
 	t.Parallel()
-	onBothProtocols(t, "it even gets a response", func(t *testing.T, b *bank) {
+	onBothProtocols(t, "the late request gets a response", func(t *testing.T, b *bank) {
 		r := inStep(t, func(ctx context.Context) error {
 			finish := b.abandon(ctx)
 			defer finish()

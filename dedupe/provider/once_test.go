@@ -46,14 +46,14 @@ func TestSecondRequestIsStoppedAndTheReasonSaysWhatToDo(t *testing.T) {
 		"a retry on a new connection": func(ctx context.Context, b *bank) error {
 			return b.pay(ctx, "pay/504 reconnect pay/200")
 		},
-		"a client that drops the cancellation": func(ctx context.Context, b *bank) error {
+		"a client that ignores cancellation": func(ctx context.Context, b *bank) error {
 			return b.pay(context.WithoutCancel(ctx), "pay/504 pay/200")
 		},
-		"a step that drops the error": func(ctx context.Context, b *bank) error {
+		"a step that ignores the error": func(ctx context.Context, b *bank) error {
 			_ = b.pay(ctx, "pay/504 pay/200")
 			return nil
 		},
-		"a step that calls the error a decline": func(ctx context.Context, b *bank) error {
+		"a step that reports the error as a decline": func(ctx context.Context, b *bank) error {
 			_ = b.pay(ctx, "pay/504 pay/200")
 			return dedupe.Permanent(errors.New(strings.Repeat("no ", 100)))
 		},
@@ -63,7 +63,7 @@ func TestSecondRequestIsStoppedAndTheReasonSaysWhatToDo(t *testing.T) {
 			b.want(t, r.State, inDoubt, 1)
 			for _, want := range []string{"a second HTTP request", "retries and redirects", "provider.ReadOnly"} {
 				if !strings.Contains(r.Record.Reason, want) {
-					t.Errorf("got the reason %q, want %q in it", r.Record.Reason, want)
+					t.Errorf("got reason %q, want it to contain %q", r.Record.Reason, want)
 				}
 			}
 		})
@@ -83,7 +83,7 @@ func TestConcurrentRequestsPayAtMostOnce(t *testing.T) {
 		})
 		b.Close()
 		if paid := b.payments.Load(); paid > 1 || r.State != inDoubt {
-			t.Errorf("got %v after %d payments, want %v after one at most", r.State, paid, inDoubt)
+			t.Errorf("got %v after %d payments, want %v after at most one", r.State, paid, inDoubt)
 		}
 	})
 }
@@ -151,12 +151,12 @@ func TestOnlyAKeyLetsAStepRepeatItsRequest(t *testing.T) {
 		want     store.State
 		requests int32
 	}{
-		"AtLeastOnce":                    {dedupe.AtLeastOnce(), "pay", paid, 2},
-		"SameKey":                        {dedupe.SameKey(time.Hour), "pay", paid, 2},
-		"AtMostOnce":                     {dedupe.AtMostOnce(), "pay", inDoubt, 1},
-		"a lookup function":              {mixed, "pay", inDoubt, 1},
-		"a key beside a lookup function": {mixed, "keyed", paid, 2},
-		"a round with a key":             {mixed, "keyed/7", paid, 2},
+		"AtLeastOnce":                   {dedupe.AtLeastOnce(), "pay", paid, 2},
+		"SameKey":                       {dedupe.SameKey(time.Hour), "pay", paid, 2},
+		"AtMostOnce":                    {dedupe.AtMostOnce(), "pay", inDoubt, 1},
+		"a step with a lookup function": {mixed, "pay", inDoubt, 1},
+		"a SameKey step within Lookup":  {mixed, "keyed", paid, 2},
+		"a SameKey step in a loop":      {mixed, "keyed/7", paid, 2},
 	} {
 		onBothProtocols(t, name, func(t *testing.T, b *bank) {
 			client := dedupetest.NewClient(t, dedupetest.NewMapStore(), c.recovery, dedupe.Config{})
@@ -191,7 +191,7 @@ func TestReadOnlyRequestsAreNeitherCountedNorStopped(t *testing.T) {
 
 func TestNoStatusOfAReadOnlyRequestIsTrusted(t *testing.T) {
 	t.Parallel()
-	onBothProtocols(t, "a payment by mistake", func(t *testing.T, b *bank) {
+	onBothProtocols(t, "a payment mistakenly marked ReadOnly", func(t *testing.T, b *bank) {
 		r := inStep(t, func(ctx context.Context) error { return b.pay(provider.ReadOnly(ctx), "pay/504 429") })
 		b.want(t, r.State, inDoubt, 1)
 	})

@@ -52,7 +52,7 @@ func (b *bank) send(req *http.Request) error {
 func wantRedirected(t *testing.T, r engine.RunResult) {
 	t.Helper()
 	if r.State == paid || !r.Record.HasUnknownOutcome() || r.Record.Reason != httpretryguard.ErrRedirected.Error() {
-		t.Errorf("got %v (%s), want a step in doubt and the whole advice on redirects", r.State, r.Record.Reason)
+		t.Errorf("got %v (%s), want an unknown outcome with the full ErrRedirected text", r.State, r.Record.Reason)
 	}
 }
 
@@ -99,7 +99,7 @@ func TestResponseToTheStepsOwnRequestCounts(t *testing.T) {
 		"a redirected read": func(ctx context.Context, b *bank) error {
 			return errors.Join(b.pay(ctx, "pay/200"), b.sdkCall(provider.ReadOnly(ctx), http.MethodGet, "302?/200"))
 		},
-		"a GET with a Referer of its own": func(ctx context.Context, b *bank) error {
+		"a GET with an explicit Referer": func(ctx context.Context, b *bank) error {
 			req, _ := http.NewRequestWithContext(ctx, http.MethodGet, b.URL+"/pay/200", http.NoBody)
 			req.Header.Set("Referer", "https://shop.test")
 			return b.send(req)
@@ -120,12 +120,12 @@ func TestResponseToTheStepsOwnRequestCounts(t *testing.T) {
 func TestFailedReadDoesNotUndoThePaymentBeforeIt(t *testing.T) {
 	t.Parallel()
 	for name, effect := range map[string]func(context.Context, *bank) error{
-		"a retry fails at its login": func(ctx context.Context, b *bank) error {
+		"the login for a retry fails": func(ctx context.Context, b *bank) error {
 			readOnly := provider.ReadOnly(ctx)
 			_ = b.pay(ctx, "pay/502")
 			return dedupe.NotCommitted(b.pay(readOnly, "dead.test"))
 		},
-		"that login makes no request": func(ctx context.Context, b *bank) error {
+		"the login for a retry fails without making a request": func(ctx context.Context, b *bank) error {
 			login := func(context.Context) error { return errors.New("the circuit breaker is open") }
 			_ = b.pay(ctx, "pay/502")
 			return dedupe.NotCommitted(login(provider.ReadOnly(ctx)))

@@ -103,7 +103,7 @@ func TestNothingIsKnownOutsideAStep(t *testing.T) {
 	t.Parallel()
 	for _, status := range []int{0, 429} {
 		if err := provider.StatusError(t.Context(), status, nil, errors.New("no")); engine.IsMarkedRetryable(err) {
-			t.Errorf("%d: got a marked error, want a plain one", status)
+			t.Errorf("%d: got an error marked as retryable, want an unmarked one", status)
 		}
 	}
 }
@@ -169,7 +169,7 @@ func TestClassifierTellsTheMeaningsOfAStatusApartByTheBody(t *testing.T) {
 			t.Errorf("%d %s: got %v, want %v", c.status, c.body, got, c.want)
 		}
 		if left, err := io.ReadAll(resp.Body); string(left) != c.body || err != nil {
-			t.Errorf("got %q and %v from the classified body, want %q", left, err, c.body)
+			t.Errorf("reading the body after classification: got %q and %v, want %q", left, err, c.body)
 		}
 	}
 }
@@ -203,7 +203,7 @@ func TestBodyThatCannotBeClassifiedProvesNothing(t *testing.T) {
 		for _, body := range []io.Reader{broken, huge} {
 			resp := &http.Response{StatusCode: status, Body: io.NopCloser(body)}
 			if got := stateAfter(t, always(nil), resp); got != inDoubt {
-				t.Errorf("%d: got %v, want it in doubt", status, got)
+				t.Errorf("%d: got %v, want unknown", status, got)
 			}
 		}
 	}
@@ -213,7 +213,7 @@ func TestMarkCannotTurnAnErrorIntoASuccess(t *testing.T) {
 	t.Parallel()
 	classifier := always(func(error) error { return nil })
 	if got := stateAfter(t, classifier, &http.Response{StatusCode: http.StatusConflict}); got != inDoubt {
-		t.Errorf("got %v, want it in doubt", got)
+		t.Errorf("got %v, want unknown", got)
 	}
 }
 
@@ -237,9 +237,9 @@ func TestClassifierSeesTheBodyBesideTheErrorOfAnSDK(t *testing.T) {
 		body io.Reader
 		want store.State
 	}{
-		"paid before": {strings.NewReader(`{"code":"KEY_REUSED"}`), inDoubt},
-		"declined":    {strings.NewReader(`{"code":"BAD_IBAN"}`), declined},
-		"closed":      {iotest.ErrReader(http.ErrBodyReadAfterClose), inDoubt},
+		"already paid": {strings.NewReader(`{"code":"KEY_REUSED"}`), inDoubt},
+		"declined":     {strings.NewReader(`{"code":"BAD_IBAN"}`), declined},
+		"closed":       {iotest.ErrReader(http.ErrBodyReadAfterClose), inDoubt},
 	} {
 		r := inStep(t, func(ctx context.Context) error {
 			traceResponse(ctx)
@@ -288,7 +288,7 @@ func TestBodyThatWasReadBeforeTheClassifierProvesNothing(t *testing.T) {
 			}
 			read := func(resp *http.Response) { _, _ = io.Copy(io.Discard, resp.Body) }
 			if got := stateAfterCall(t, bank, read); got != inDoubt {
-				t.Errorf("%d, chunked %t: got %v, want it in doubt", status, chunked, got)
+				t.Errorf("%d, chunked %t: got %v, want unknown", status, chunked, got)
 			}
 		}
 	}
@@ -347,11 +347,11 @@ func TestAdviceAboutAnEmptyChunkedBodyDoesNotBlindTheClassifier(t *testing.T) {
 	err := provider.Classifier(classifyBank).Error(t.Context(), resp, nil)
 	if err == nil || strings.Contains(err.Error(), "StatusError") ||
 		!strings.Contains(err.Error(), "keep using the classifier") {
-		t.Fatalf("got %v, want the advice to keep the classifier for the statuses with a body", err)
+		t.Fatalf("got %v, want advice to keep using the classifier for statuses that have a body", err)
 	}
 	text, _, _ := strings.Cut(err.Error(), " (inconclusive because") // This suffix appears only outside a step.
 	if len(text) > rules.MaxReasonBytes || !strings.Contains(text, "Content-Length") {
-		t.Errorf("got %v, want an error that names Content-Length and fits into a record", err)
+		t.Errorf("got %v, want an error that mentions Content-Length and fits in a record's reason", err)
 	}
 }
 
@@ -362,8 +362,8 @@ func TestClassifierTellsAMissingBodyFromAnEmptyOne(t *testing.T) {
 		want store.State
 	}{
 		// HTTP/2 reports no length if the headers arrive before the end of the stream.
-		"no content": {http.Response{StatusCode: http.StatusNoContent, ContentLength: -1, Body: http.NoBody}, paid},
-		"taken away": {http.Response{StatusCode: http.StatusBadRequest, ContentLength: 21}, inDoubt},
+		"no content":   {http.Response{StatusCode: http.StatusNoContent, ContentLength: -1, Body: http.NoBody}, paid},
+		"body removed": {http.Response{StatusCode: http.StatusBadRequest, ContentLength: 21}, inDoubt},
 	} {
 		if got := stateAfter(t, classifyBank, &c.resp); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)

@@ -33,7 +33,7 @@ func TestLostResponseOfTheCheckpointLosesNoProgress(t *testing.T) {
 					_, err := table.reconciler(t, reconcile.Config{}).RunOnce(ctx)
 					cancel()
 					if read := table.total() - before; err != nil || read < 60_000 {
-						t.Errorf("got %d records and %v, want 66 s at full speed", read, err)
+						t.Errorf("got %d records and %v, want at least 60,000 (about 66 s of scanning)", read, err)
 					}
 				}
 			})
@@ -88,7 +88,7 @@ func TestRareShortRunsReachTheEndOfSlowLists(t *testing.T) {
 			time.Sleep(15 * time.Minute)
 		}
 		if r.Backlog().CountedAt.IsZero() {
-			t.Error("no run has read the list of unsent messages")
+			t.Error("none of the runs read the list of unsent messages")
 		}
 	})
 }

@@ -60,7 +60,7 @@ func TestProviderOutageInterruptsNeitherCountNorScan(t *testing.T) {
 			f.staysFresh(0, all...)
 			readings, pages := f.readings.Load(), f.pages.Load()
 			if readings < 63 || readings > 90 || pages < segments {
-				t.Errorf("got %d readings and %d pages from %d processes, want about one a minute and a whole scan",
+				t.Errorf("got %d list reads and %d pages from %d processes, want about 1 read/min and a full scan",
 					readings, pages, processes)
 			}
 		})
@@ -77,7 +77,7 @@ func TestRecordsThatTheScanFoundOutliveItsProcess(t *testing.T) {
 		next.serving("a").runOnceFor(23 * time.Second)
 		f.wantResolved(keys)
 		if n := next.scans.Load(); n != 0 {
-			t.Errorf("got %d more pages, want the records from the attention list", n)
+			t.Errorf("scanned %d more pages, want 0 because the records should be on the attention list", n)
 		}
 	})
 }
@@ -100,7 +100,7 @@ func TestRunOnceBesideAHolderOnlyReadsTheLists(t *testing.T) {
 			p.runOnceFor(time.Minute)
 			f.wantResolved([]dedupe.Key{{Operation: "a", ID: "asked-0"}})
 			if pages, more := p.scans.Load(), f.saves.Load()-saves; pages != 0 || more != 0 {
-				t.Errorf("got %d pages and %d saves, want none", pages, more)
+				t.Errorf("got %d scanned pages and %d checkpoint writes, want none", pages, more)
 			}
 		})
 	}
@@ -113,7 +113,7 @@ func TestLongRunOnceKeepsReadingTheLists(t *testing.T) {
 		p.cfg = reconcile.Config{ScanRate: 1} // The scan takes 256 s.
 		p.serving("a").runOnceFor(time.Hour)
 		if n := f.readings.Load(); n != 5 {
-			t.Errorf("got %d readings, want one a minute", n)
+			t.Errorf("the attention list was read %d times, want 5 (once a minute)", n)
 		}
 	})
 }
@@ -187,7 +187,7 @@ func TestHungStoreCallStopsNeitherCountNorScan(t *testing.T) {
 				defer startReconciler(t, r)()
 				time.Sleep(70 * time.Minute)
 				if b := r.Backlog(); !b.Fresh() || b.NeedsOperator != 1 || b.ScannedAt.IsZero() {
-					t.Errorf("got %+v, want a whole scan and a fresh count of 1", b)
+					t.Errorf("got %+v, want a completed scan and a fresh count of 1", b)
 				}
 			})
 		})
@@ -258,6 +258,6 @@ func TestScanGetsPastAPageThatOutlastsAnInvocation(t *testing.T) {
 			}
 			time.Sleep(5 * time.Minute)
 		}
-		t.Error("got no scan that counted all records")
+		t.Error("no scan counted all 100 expired leases")
 	})
 }

@@ -42,11 +42,11 @@ func TestLookingAgainInTime(t *testing.T) {
 		r.Enqueue(keyOf("retryable"))
 		time.Sleep(time.Minute)
 		if got := stateOf(t, client, "taken"); got != store.StateCompleted {
-			t.Errorf("taken by another: %v, want completed as soon as it was free", got)
+			t.Errorf("record reserved by another reconciler: got %v, want completed once the reservation expired", got)
 		}
 		time.Sleep(24 * time.Hour)
 		if w.of(reconcile.KindNeedsAttention) != 1 {
-			t.Errorf("waiting for its message: told %+v, want it listed when nobody had come", w.snapshot())
+			t.Errorf("record that was never redelivered: got events %+v, want one KindNeedsAttention", w.snapshot())
 		}
 	})
 }
@@ -92,7 +92,7 @@ func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		stop()
 		if lookedUp.IsZero() || lookedUp.Before(wrote.Add(2*time.Minute)) {
-			t.Errorf("asked %v after the owner's word, want 2 min or later", lookedUp.Sub(wrote))
+			t.Errorf("the lookup ran %v after the owner's last write, want at least 2m", lookedUp.Sub(wrote))
 		}
 	})
 }
@@ -126,10 +126,10 @@ func TestWhatIsNotOursIsNotRead(t *testing.T) {
 		time.Sleep(150 * time.Minute)
 		stop()
 		if b.lookups() != 1 {
-			t.Errorf("%d lookups, want one", b.lookups())
+			t.Errorf("got %d lookups, want one", b.lookups())
 		}
 		if n := store.loads.Load(); n > 10 { // Allow for reads around the maximum latency and occasional rechecks.
-			t.Errorf("%d reads in two hours and a half, want at most 10", n)
+			t.Errorf("got %d reads in 150 minutes, want at most 10", n)
 		}
 	})
 }
@@ -147,7 +147,7 @@ func TestHintsAreBounded(t *testing.T) {
 		time.Sleep(time.Second)
 		stop()
 		if n := store.loads.Load(); n != 10_000 {
-			t.Errorf("%d reads, want 10,000", n)
+			t.Errorf("got %d reads, want 10,000", n)
 		}
 	})
 }
@@ -169,7 +169,7 @@ func TestObserveAndStop(t *testing.T) {
 		time.Sleep(time.Minute)
 		stop()
 		if got := stateOf(t, client, 1); got != store.StateCompleted || w.of(reconcile.KindError) != 0 {
-			t.Errorf("%v, told %+v; want completed and no error", got, w.events)
+			t.Errorf("got state %v and events %+v, want completed and no error events", got, w.events)
 		}
 	})
 }
@@ -185,7 +185,7 @@ func TestLongestPause(t *testing.T) {
 		lookedUp := 0
 		by := lookupRecovery(func(context.Context, reconcile.Query) (string, bool, error) {
 			if lookedUp++; lookedUp > 10 && time.Since(last) < time.Hour {
-				t.Errorf("lookup %d after %v", lookedUp, time.Since(last))
+				t.Errorf("lookup %d ran %v after the previous one, want at least 1h", lookedUp, time.Since(last))
 			}
 			last = time.Now()
 			return "", false, errClosed
@@ -198,7 +198,7 @@ func TestLongestPause(t *testing.T) {
 		time.Sleep(150 * time.Hour)
 		stop()
 		if lookedUp != 100 {
-			t.Errorf("%d lookups, want 100", lookedUp)
+			t.Errorf("got %d lookups, want 100", lookedUp)
 		}
 	})
 }

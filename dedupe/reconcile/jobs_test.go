@@ -54,7 +54,7 @@ func TestExhaustedOperationNeedsAnOperatorUnlessOnlyAJobHasRunIt(t *testing.T) {
 				}
 				for _, b := range sharedBacklogs(t, newClient(t, records, job), job) {
 					if b.NeedsAttention != c.listed || b.NeedsOperator != c.listed {
-						t.Errorf("got %+v, want %d records left to operators", b, c.listed)
+						t.Errorf("got %+v, want %d records that need an operator", b, c.listed)
 					}
 				}
 			})
