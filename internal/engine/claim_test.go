@@ -17,7 +17,7 @@ import (
 
 const bodyB = `{"amount":900}`
 
-// finish claims and completes.
+// finish claims k and runs a handler that completes the operation.
 func finish(t testing.TB, client *dedupe.Client, k dedupe.Key, body string) {
 	t.Helper()
 	a := claimKey(t, client, k, body)
@@ -104,7 +104,8 @@ func TestOwnWriteIsNoRival(t *testing.T) {
 	}
 }
 
-// The worker's context has ended, but the claim may have landed: the release goes out on a context of its own.
+// A claim may have been stored even though the worker's context was canceled, so the engine must release it using a
+// separate context.
 func TestClaimWithdrawnSinceItsContextEnded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -122,7 +123,7 @@ func TestClaimWithdrawnSinceItsContextEnded(t *testing.T) {
 	})
 }
 
-// The try is bounded: a store that hangs must not hold the worker.
+// Withdrawing a claim has a timeout, so that an unresponsive store cannot block the worker.
 func TestClaimWithdrawnInBoundedTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -192,7 +193,7 @@ func TestLoad(t *testing.T) {
 		want(store.StateCompleted)
 		time.Sleep(time.Hour + 11*time.Second)
 		want(store.StateAbsent)
-		ln.Skew = time.Hour // by the store's clock, the window has not passed
+		ln.Skew = time.Hour // By the store's clock, the record has not expired yet.
 		want(store.StateCompleted)
 		ln.SetPersistentFault(loseRequest)
 		if _, err := engine.FromClient(client).Load(t.Context(), key); !errors.Is(err, errStore) {

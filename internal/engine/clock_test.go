@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outcome"
 )
 
-// tests/simulation has clocks that jump, and workers whose clocks differ from each other.
+// Clock jumps and clock skew between workers are covered in tests/simulation.
 func TestTakeoverIsLateByTheDifferenceOfTheClocks(t *testing.T) {
 	t.Parallel()
 	for _, ahead := range []time.Duration{3 * time.Second, 8 * time.Second, -8 * time.Second, time.Hour, -time.Hour} {
@@ -19,7 +19,7 @@ func TestTakeoverIsLateByTheDifferenceOfTheClocks(t *testing.T) {
 			records := &faultyStore{MapStore: newMapStore(), Skew: ahead}
 			client := newClient(t, records, dedupe.AtLeastOnce(), dedupe.Config{})
 			claim(t, client, bodyA)
-			want := 65*time.Second + ahead.Abs() // the lease and MaxClockSkew
+			want := 65*time.Second + ahead.Abs() // 65s is the lease plus MaxClockSkew.
 			if got := claim(t, client, bodyA).RetryAfter; got != want {
 				t.Errorf("clock ahead by %v: got a wait of %v, want %v", ahead, got, want)
 			}

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A callback that ends its goroutine, as FailNow does, must not silently stop the lease renewals.
+// An Observe callback that calls runtime.Goexit, as t.FailNow does, must not silently stop lease renewal.
 func TestObserveThatEndsItsGoroutine(t *testing.T) {
 	t.Parallel()
 	said := &collector{}
@@ -44,7 +44,7 @@ func TestObserveThatEndsItsGoroutine(t *testing.T) {
 	}
 }
 
-// Observations come before the call returns, with the caller's context.
+// The Observe callback receives the caller's context and finishes before Claim returns.
 func TestObserveIsWaitedFor(t *testing.T) {
 	t.Parallel()
 	type name struct{}
@@ -65,7 +65,8 @@ func TestObserveIsWaitedFor(t *testing.T) {
 	})
 }
 
-// The engine cancels a renewal that is under way when the handler returns. A renewal that times out is a real error.
+// When the handler returns, the engine cancels any lease renewal in flight. That must not be reported as a store error,
+// but a renewal that times out must be.
 func TestRenewalThatTheEngineCancelsIsNoStoreError(t *testing.T) {
 	t.Parallel()
 	const renewEvery = 20 * time.Second
@@ -90,7 +91,7 @@ func TestRenewalThatTheEngineCancelsIsNoStoreError(t *testing.T) {
 	}
 }
 
-// failing store: what only an operator can fix.
+// misconfigured is a store whose writes fail with ErrMisconfigured while broken is set.
 type misconfigured struct {
 	*faultyStore
 
@@ -108,8 +109,8 @@ func (m *misconfigured) CompareAndSwap(
 	return m.faultyStore.CompareAndSwap(ctx, key, expect, next)
 }
 
-// A configuration error needs attention, so a claim is not retried.
-// An outcome is retried slowly until the configuration is fixed.
+// Only an operator can fix a configuration error, so the engine does not retry the claim. It does retry writing a
+// handler's outcome, with backoff, until the configuration is fixed.
 func TestMisconfigurationIsNotRepeatedAtOnce(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, _ *dedupe.Client) {
@@ -139,7 +140,8 @@ func TestMisconfigurationIsNotRepeatedAtOnce(t *testing.T) {
 
 type tracing struct{}
 
-// A duplicate is told which run it repeats; the trace never decides anything.
+// The transition reported for a duplicate carries the trace of the original run. The trace never affects the outcome of
+// a claim, even if it is too long or the Trace callback panics.
 func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
 	t.Parallel()
 	var seen []dedupe.Transition
@@ -181,7 +183,7 @@ func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
 	})
 }
 
-// slow takes a second for each write.
+// slow is a store that delays each write by one second.
 type slow struct{ *faultyStore }
 
 func (s slow) CompareAndSwap(

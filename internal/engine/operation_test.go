@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// lasting is a handler that takes a while, unless it is told to stop.
+// lasting returns a handler that succeeds after d, or fails if its context is canceled first.
 func lasting(d time.Duration) dedupetest.Handler {
 	return func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
 		select {
@@ -88,7 +88,7 @@ func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
 	}
 }
 
-// A renewal that failed once must not be the last one.
+// A failed lease renewal must not prevent later renewals.
 func TestRenewalGoesOnAfterErrors(t *testing.T) {
 	t.Parallel()
 	for name, faults := range map[string][]fault{
@@ -107,7 +107,8 @@ func TestRenewalGoesOnAfterErrors(t *testing.T) {
 	}
 }
 
-// Renewals go on while a handler that was told to stop winds down, so that nobody starts beside it.
+// The lease is still renewed while a canceled handler winds down, so that no other worker runs the operation
+// concurrently.
 func TestRenewalGoesOnWhileTheHandlerWindsDown(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
@@ -130,7 +131,7 @@ func TestRenewalGoesOnWhileTheHandlerWindsDown(t *testing.T) {
 	})
 }
 
-// A panic and runtime.Goexit are plain errors, and end nothing but the handler.
+// A panic or runtime.Goexit terminates only the handler and is treated as an unclassified error.
 func TestHandlerThatDoesNotReturn(t *testing.T) {
 	t.Parallel()
 	for name, handler := range map[string]dedupetest.Handler{
@@ -162,7 +163,8 @@ func TestHandlerThatDoesNotReturn(t *testing.T) {
 	}
 }
 
-// A run whose context is over before it starts is given back too: a worker that stops must not use up attempts.
+// If the context is canceled before the handler starts, the claim is released without counting an attempt, so that
+// shutting down a worker does not use up attempts.
 func TestNotStartedSinceTheContextIsOver(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
@@ -178,7 +180,7 @@ func TestNotStartedSinceTheContextIsOver(t *testing.T) {
 	})
 }
 
-// A handler may run another operation inside. That the inner one was never started says nothing of the outer one.
+// A handler may run a nested operation. Even if the inner operation never started, the outer one may have taken effect.
 func TestInnerOperationNeverStarted(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {

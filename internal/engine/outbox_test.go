@@ -12,7 +12,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The write that marks messages as sent is retried after a lost response. Of two concurrent writes, one applies.
+// The write that marks outbox messages as sent is retried after a lost request or response. If two callers make this
+// write, only the first takes effect.
 func TestMarkSentIsWrittenOnce(t *testing.T) {
 	t.Parallel()
 	for name, f := range map[string]fault{
@@ -31,7 +32,7 @@ func TestMarkSentIsWrittenOnce(t *testing.T) {
 					}
 					at := ln.Get(key).Outbox.SentAt
 					time.Sleep(time.Minute)
-					// Another caller, with the record as it was before.
+					// Simulate a second caller that has a stale copy of the record.
 					if _, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, true); err != nil ||
 						!ln.Get(key).Outbox.SentAt.Equal(at) {
 						t.Errorf("%v, recorded again at %v", err, ln.Get(key).Outbox.SentAt)
@@ -41,7 +42,7 @@ func TestMarkSentIsWrittenOnce(t *testing.T) {
 	}
 }
 
-// A result that does not fit is left out; its messages are effects, and stay.
+// An oversized result is omitted from the record, but its outbox messages are side effects and must be kept.
 func TestMessagesOutliveALargeResult(t *testing.T) {
 	t.Parallel()
 	office := &fakeSender{}
@@ -56,7 +57,7 @@ func TestMessagesOutliveALargeResult(t *testing.T) {
 	}
 }
 
-// A reconciler that has looked at a record need not read it again.
+// A reconciler that has already loaded a record does not need to read it again.
 func TestBeginReconcileOfASeenRecord(t *testing.T) {
 	t.Parallel()
 	mapStore := newMapStore()

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Responses lost on their way are recognized.
+// The reconciler recognizes its own writes when it retries them after a lost response.
 func TestReconcileWithLostResponses(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
@@ -34,7 +34,8 @@ func TestReconcileWithLostResponses(t *testing.T) {
 	})
 }
 
-// A failed write is not observed as a decision. Otherwise it could be counted twice, or without having happened.
+// A failed write is reported to Observe as an error, without an outcome. Otherwise an observer could count a transition
+// twice, or count one that never happened.
 func TestTransitionOfAFailedWrite(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, _ *dedupe.Client) {
@@ -47,7 +48,7 @@ func TestTransitionOfAFailedWrite(t *testing.T) {
 		if !errors.Is(err, errStore) {
 			t.Fatalf("got %v, want the store's error", err)
 		}
-		if len(seen) != 2 { // the claim, and its release
+		if len(seen) != 2 { // one for the claim and one for its release
 			t.Fatalf("%d observations, want 2", len(seen))
 		}
 		for _, o := range seen {
@@ -58,7 +59,7 @@ func TestTransitionOfAFailedWrite(t *testing.T) {
 	})
 }
 
-// A callback that panics must not end a worker.
+// A panic in the Observe callback must not crash the worker.
 func TestObserveThatPanics(t *testing.T) {
 	t.Parallel()
 	var cfg dedupe.Config
@@ -71,7 +72,7 @@ func TestObserveThatPanics(t *testing.T) {
 	})
 }
 
-// Anybody can read the owner's token from a record. Apply must not let them act as the owner.
+// Anyone can read the owner's token from a record, so ApplyEvent must not let a caller use it to act as the owner.
 func TestApplyRejectsAnOwnersEvents(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {

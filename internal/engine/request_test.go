@@ -45,7 +45,7 @@ func TestOneEventForSeveralOperations(t *testing.T) {
 	wantOutcome(t, claimKey(t, client, mail, bodyA), outcome.Failed)
 }
 
-// Another delivery of one intent carries the same key; what else differs about the message does not count.
+// A republished request has the same idempotency key, so it is a duplicate even if its JSON is formatted differently.
 func TestRepublishedIntentIsADuplicate(t *testing.T) {
 	t.Parallel()
 	client := newClient(t, newMapStore(), dedupetest.RecoveryWithoutLookups(), dedupe.Config{})
@@ -92,7 +92,7 @@ func TestOnlyThePayloadCounts(t *testing.T) {
 	}
 }
 
-// A corrected request under the same key is rejected loudly, and there is a way forward, once.
+// A corrected request that reuses the original key is rejected as key reuse. Under a new key, it runs exactly once.
 func TestCorrectedRequestHasAWayIn(t *testing.T) {
 	t.Parallel()
 	client := newClient(t, newMapStore(), dedupetest.RecoveryWithoutLookups(), dedupe.Config{})
@@ -109,7 +109,8 @@ func TestCorrectedRequestHasAWayIn(t *testing.T) {
 	wantOutcome(t, claimKey(t, client, fresh, bodyB), outcome.Skipped)
 }
 
-// A change of the rules makes no false key reuse, and the stored digest stays: downstream keys contain it.
+// Changing the fingerprint rules must not cause false reports of key reuse. The stored digest must not change either,
+// because downstream keys are derived from it.
 func TestOlderSchemesAreStillRecognized(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -133,7 +134,8 @@ func TestOlderSchemesAreStillRecognized(t *testing.T) {
 			t.Errorf("the downstream key changed with the rules: %v %v, %v", first, again, err)
 		}
 
-		// The other way round, in a rolling deploy: the older worker cannot tell, and must not guess.
+		// In a rolling deploy, an old worker may also see a record written under the new rules. It cannot compare the
+		// fingerprints, so it must fail rather than guess.
 		other := key
 		other.ID = "other"
 		finish(t, after, other, bodyA)

@@ -48,7 +48,8 @@ func TestResultsLeftOutAreLogged(t *testing.T) {
 	}
 }
 
-// A record whose generation was raised is kept, and so is its blob. Of a handler that fails nothing is kept.
+// A record with a nonzero VoidGeneration never expires, so its blob must not expire either. No blob is stored for a
+// handler that fails.
 func TestBlobLivesAsLongAsItsRecord(t *testing.T) {
 	t.Parallel()
 	b, mapStore := newBlobs(), newMapStore()
@@ -71,7 +72,8 @@ func TestBlobLivesAsLongAsItsRecord(t *testing.T) {
 	}
 }
 
-// A reconciler's large resolution does not replace the blob of the owner, whose completion may still arrive.
+// When a reconciler stores a large result, it must not overwrite the owner's blob, because the owner's completion may
+// still arrive.
 func TestBlobsOfOwnerAndReconcilerDiffer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

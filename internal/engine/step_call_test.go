@@ -13,13 +13,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A callHarness runs a Call on a store that can fail.
+// A callHarness runs a Call (an operation with a single step) against a store with injectable faults.
 type callHarness struct {
 	*faultyStore
 
 	t      *testing.T
 	client *dedupe.Client
-	sentOn []store.Record // the stored record at each request
+	sentOn []store.Record // a snapshot of the stored record at the time of each provider request
 }
 
 func withCall(t *testing.T, recovery dedupe.Recovery, test func(*callHarness)) {
@@ -29,7 +29,7 @@ func withCall(t *testing.T, recovery dedupe.Recovery, test func(*callHarness)) {
 	})
 }
 
-// claim returns nil if there is nothing to run.
+// claim claims the default key for a Call. It returns nil if the claim does not succeed.
 func (h *callHarness) claim() *engine.Operation {
 	req := request(h.t, h.client, key, bodyA)
 	req.IsCall = true
@@ -45,7 +45,8 @@ func (h *callHarness) pay(ctx context.Context, op *engine.Operation) (store.Resu
 	return store.Result{}, err
 }
 
-// wantOneRecordedRequest returns the record that a crash in that request would have left.
+// wantOneRecordedRequest checks that the operation completed with exactly one provider request, and that the step was
+// recorded before the request was sent. It returns the record that a crash during the request would have left behind.
 func (h *callHarness) wantOneRecordedRequest() store.Record {
 	h.t.Helper()
 	if state := h.Get(key).State; len(h.sentOn) != 1 || state != store.StateCompleted {
@@ -129,13 +130,14 @@ func TestCallWithoutARequestLeavesNothingInDoubt(t *testing.T) {
 	}
 }
 
-// The rest of the claim's lease could end during the request, and the outcome would then be unknown.
+// After a slow claim, the step must renew the lease. Otherwise the lease could expire during the provider request and
+// leave the outcome unknown.
 func TestCallAfterASlowClaimGetsAWholeLease(t *testing.T) {
 	t.Parallel()
 	withCall(t, dedupetest.RecoveryWithoutLookups(), func(h *callHarness) {
 		op := h.claim()
 		time.Sleep(50 * time.Second)
-		if _, err := h.pay(h.t.Context(), op); err != nil { // No heartbeat runs, so only the step can renew.
+		if _, err := h.pay(h.t.Context(), op); err != nil { // With no heartbeat, only the step can renew the lease.
 			h.t.Fatal(err)
 		}
 		rec := h.sentOn[0]

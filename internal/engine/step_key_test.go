@@ -15,8 +15,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// attemptWith runs one attempt, in which the last of the steps, or else the handler, returns herr.
-// It gives the key of the last step that ran.
+// attemptWith runs one attempt with the given steps. The last step returns herr; if there are no steps, the handler
+// returns it directly. downstream is the last step's downstream key, or empty if that step did not run.
 func attemptWith(
 	t *testing.T, client *dedupe.Client, herr error, steps ...string,
 ) (downstream string, _ engine.RunResult) {
@@ -64,7 +64,7 @@ func TestOverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
 		if got := first != second; got != c.newKey {
 			t.Errorf("%s: new key: got %t, want %t", name, got, c.newKey)
 		}
-		// A reconciler must not take the first run's payment for the second run's.
+		// A reconciler must not mistake the first run's payment for the second run's.
 		if got := s.Record.DownstreamKeys("pay"); !slices.Equal(got, []string{second}) {
 			t.Errorf("%s: a reconciler would ask for %q, want only %q", name, got, second)
 		}
@@ -98,7 +98,8 @@ func TestRetryWithNewKey(t *testing.T) {
 	}
 }
 
-// The first step took effect and the second was rejected. New keys would repeat the first.
+// If the first step took effect and the second was rejected, the first must keep its downstream key, because a new key
+// would allow its side effect to be repeated.
 func TestKeysStayAfterAPartialEffect(t *testing.T) {
 	t.Parallel()
 	no := errors.New("no")
@@ -119,7 +120,8 @@ func TestKeysStayAfterAPartialEffect(t *testing.T) {
 	}
 }
 
-// A provider may keep its rejections under their keys. If every attempt was rejected, an allowed retry starts anew.
+// A provider may cache a rejection under its idempotency key. If every attempt was rejected, a retry allowed by an
+// operator therefore uses a new downstream key.
 func TestAllowRetryAfterAttemptsWithoutEffectGivesANewKey(t *testing.T) {
 	t.Parallel()
 	rejected := dedupe.NotCommitted(errors.New("the balance is too low"))

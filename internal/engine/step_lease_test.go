@@ -118,8 +118,8 @@ func onEachConnection(t *testing.T, name string, test func(*testing.T, *pipeBank
 	}
 }
 
-// stepWithoutHeartbeat runs a step whose heartbeat neither renews the lease nor ends the context. A step sees just that
-// if it is the first goroutine of a frozen process to wake up.
+// stepWithoutHeartbeat runs a step with no heartbeat to renew its lease or cancel its context. This simulates a
+// suspended process in which the step's goroutine is the first to resume.
 func stepWithoutHeartbeat(
 	ctx context.Context, t *testing.T, recovery dedupe.Recovery, effect func(context.Context) error,
 ) engine.RunResult {

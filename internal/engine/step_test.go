@@ -15,7 +15,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// step runs a step whose effect returns end. The key is empty unless the effect ran.
+// step runs a step whose function returns the error end. It returns the step's downstream key, or "" if the function
+// was not called.
 func step(ctx context.Context, op *dedupe.Operation, name string, end error) (key string, err error) {
 	_, err = dedupe.Step(ctx, op, name, func(_ context.Context, k string) (string, error) {
 		key = k
@@ -24,7 +25,7 @@ func step(ctx context.Context, op *dedupe.Operation, name string, end error) (ke
 	return key, err
 }
 
-// completeStep runs a step that succeeds, on an operation whose lease nobody renews.
+// completeStep runs a successful step outside a handler, so the lease is not renewed in the background.
 func completeStep(ctx context.Context, op *engine.Operation, name string) (key string, err error) {
 	return step(ctx, engine.WrapOpaque[dedupe.Operation](op), name, nil)
 }
@@ -108,7 +109,8 @@ func TestStartStepRejectsBadNames(t *testing.T) {
 	}
 }
 
-// The next write of any kind records that a step was not started. Running the step again reopens it.
+// When a step fails without a side effect, the next write to the record marks it as not started. Running the step again
+// marks it as started.
 func TestStepThatWasNotStarted(t *testing.T) {
 	t.Parallel()
 	boom := errors.New("boom")
@@ -126,7 +128,7 @@ func TestStepThatWasNotStarted(t *testing.T) {
 		"another one not started": {"mail", errNotNow, boom, store.StateRetryable},
 		"another one declined":    {"mail", dedupe.Permanent(boom), dedupe.Permanent(boom), store.StateFailed},
 	} {
-		for _, wait := range []time.Duration{0, time.Minute} { // Renewals fall into the longer wait.
+		for _, wait := range []time.Duration{0, time.Minute} { // A minute is long enough for lease renewals.
 			bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
 				s := inHandler(t, client, func(ctx context.Context, op *dedupe.Operation) error {
 					_, _ = step(ctx, op, "charge", errNotNow)
@@ -147,7 +149,7 @@ func TestStepThatWasNotStarted(t *testing.T) {
 	}
 }
 
-// All methods are safe beside the renewals and each other. Run with -race.
+// An Operation's methods are safe to call concurrently with each other and with lease renewal. Run with -race.
 func TestOperationIsSafeForConcurrentUse(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
@@ -176,7 +178,7 @@ func TestOperationIsSafeForConcurrentUse(t *testing.T) {
 	})
 }
 
-// After the handler returned, a goroutine that it left behind may begin nothing.
+// A goroutine that outlives its handler must not be able to start a step.
 func TestStartStepAfterTheRun(t *testing.T) {
 	t.Parallel()
 	for mode, recovery := range byMode {
@@ -191,7 +193,8 @@ func TestStartStepAfterTheRun(t *testing.T) {
 	}
 }
 
-// A failed write may have stored its step record, but no effect followed. The step before it stays completed.
+// The write that starts a step may be applied even though it returns an error. The step does not run in that case, so
+// it must not be left in doubt, and any earlier step must remain completed.
 func TestFailedStartStepClosesOnlyAStepRecordThatItAdded(t *testing.T) {
 	t.Parallel()
 	for _, earlier := range []bool{false, true} {

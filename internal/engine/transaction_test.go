@@ -19,10 +19,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// entry is an application's write. It adds one to an account, and is rejected if the account is closed.
+// entry is an application write that increments an account's balance. It is rejected if the account is closed.
 type entry struct{ account string }
 
-// accountDB stores records and application data together. The line's faults affect its transactions too.
+// accountDB stores both records and application data. Faults injected into the embedded store also affect its
+// transactions.
 type accountDB struct {
 	*faultyStore
 
@@ -30,7 +31,7 @@ type accountDB struct {
 	accounts  map[string]int
 	closed    map[string]bool
 	commits   int
-	misconfig error // what every transaction is rejected with
+	misconfig error // if non-nil, every transaction fails with this error
 }
 
 func newAccountDB() *accountDB {
@@ -98,7 +99,7 @@ func (b *accountDB) balance(account string) int {
 	return b.accounts[account]
 }
 
-// booking is a transaction of the accountDB.
+// booking implements store.Transaction for accountDB.
 type booking struct {
 	db      *accountDB
 	entries []entry
@@ -112,7 +113,7 @@ func (b booking) CompareAndSwap(
 
 func (booking) Discard(context.Context) {}
 
-// together is the function that a store's package offers to handlers.
+// together adds e to the transaction that completes op. It mimics the helper that a store package provides to handlers.
 func together(op *dedupe.Operation, e entry) error {
 	return op.CompleteWith(func(store store.Store, sofar store.Transaction) (store.Transaction, error) {
 		b, ok := store.(*accountDB)
@@ -126,7 +127,7 @@ func together(op *dedupe.Operation, e entry) error {
 
 var byTransaction = dedupe.Config{Transactional: true}
 
-// posting is a handler that books one entry with its completion.
+// posting returns a handler that credits each account in the transaction that completes the operation.
 func posting(accounts ...string) dedupetest.Handler {
 	return func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 		for _, a := range accounts {
@@ -146,7 +147,8 @@ func withAccountDB(t *testing.T, f func(t *testing.T, b *accountDB, client *dedu
 	})
 }
 
-// All writes of several calls are committed with the completion, once, whatever becomes of the first responses.
+// The writes from multiple CompleteWith calls commit exactly once, together with the completion, even if requests or
+// responses are lost or delayed.
 func TestTxCommitsOnce(t *testing.T) {
 	t.Parallel()
 	for name, faults := range map[string][]fault{
@@ -183,8 +185,8 @@ func TestTxCommitsOnce(t *testing.T) {
 	}
 }
 
-// After a lost response, another owner's record does not prove that nothing was committed. The run counts as lost, and
-// is neither given back nor repeated.
+// If the commit response is lost and the record then has a different owner, the transaction may still have committed.
+// The run is reported as lost, and the engine neither releases the claim nor repeats the transaction.
 func TestTxLostToAnotherIsNoRelease(t *testing.T) {
 	t.Parallel()
 	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
@@ -193,7 +195,7 @@ func TestTxLostToAnotherIsNoRelease(t *testing.T) {
 		b.BeforeWrite = func(store.Record) {}
 		done := make(chan engine.RunResult)
 		go func() { done <- dedupetest.RunHandler(t.Context(), op, posting("cash")) }()
-		// Between the lost response and the next try, the record gets another owner, as from a corrected result.
+		// Change the record's owner before the engine retries, as if an operator had corrected the result.
 		for b.Get(key).State != store.StateCompleted {
 			time.Sleep(time.Millisecond)
 		}
@@ -208,7 +210,7 @@ func TestTxLostToAnotherIsNoRelease(t *testing.T) {
 	})
 }
 
-// A worker that is taken over commits nothing: the transaction is exactly once, whatever the timing.
+// A worker whose claim was taken over cannot commit, so the transaction is applied exactly once regardless of timing.
 func TestTxAfterATakeover(t *testing.T) {
 	t.Parallel()
 	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
@@ -225,7 +227,8 @@ func TestTxAfterATakeover(t *testing.T) {
 	})
 }
 
-// Attempts of a transaction leave no unknown outcome, so that a later Permanent is the truth.
+// An interrupted transactional attempt cannot have taken effect, so a later Permanent error can safely fail the
+// operation.
 func TestTxLeavesNothingInDoubt(t *testing.T) {
 	t.Parallel()
 	for _, transactional := range []bool{true, false} {
@@ -258,7 +261,7 @@ func TestTransactionalRejectsAStepBeforeItsEffect(t *testing.T) {
 			if !errors.Is(err, dedupe.ErrMisconfigured) {
 				t.Errorf("got %v, want %v", err, dedupe.ErrMisconfigured)
 			}
-			return dedupe.Result{}, together(op, entry{"cash"}) // Dropping the error must not complete it.
+			return dedupe.Result{}, together(op, entry{"cash"}) // Ignoring err must not complete the operation.
 		})
 	if s.State != store.StateRetryable {
 		t.Errorf("got %v, want retryable", s.State)
@@ -285,7 +288,7 @@ func TestTxNeedsAStoreThatCan(t *testing.T) {
 	}
 }
 
-// A rejected transaction writes nothing. The handler decides what follows, and the default is a retry.
+// A rejected transaction writes nothing. The operation is retried unless the handler specifies otherwise.
 func TestTxRejected(t *testing.T) {
 	t.Parallel()
 	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
@@ -325,7 +328,7 @@ func TestTxRejectedPermanently(t *testing.T) {
 	})
 }
 
-// A callback that says nothing, or panics, does not make a rejected transaction pass for a done one.
+// An OnRejected callback that returns nil or panics must not make a rejected transaction look successful.
 func TestTxRejectedIsNeverDone(t *testing.T) {
 	t.Parallel()
 	for name, f := range map[string]func(error) error{
@@ -349,7 +352,8 @@ func TestTxRejectedIsNeverDone(t *testing.T) {
 	}
 }
 
-// The first try is delayed, and commits after the second was rejected. The release finds that completion, which stands.
+// The first commit request is delayed and succeeds after its retry has been rejected. When the engine tries to release
+// the claim, it finds the operation completed and leaves it that way.
 func TestTxLandsAfterARejection(t *testing.T) {
 	t.Parallel()
 	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
@@ -374,7 +378,7 @@ func TestTxLandsAfterARejection(t *testing.T) {
 	})
 }
 
-// A configuration error is retried for one lease, because a table may be created just after the workers start.
+// A configuration error is retried for one lease duration, because a table may be created just after the workers start.
 func TestTxWaitsForTheConfiguration(t *testing.T) {
 	t.Parallel()
 	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
@@ -393,8 +397,8 @@ func TestTxWaitsForTheConfiguration(t *testing.T) {
 	})
 }
 
-// A missing application table must not block handlers forever. After one lease the transaction counts as rejected,
-// provided that the record itself can be written.
+// A missing application table must not block handlers forever. After one lease duration, the transaction is treated as
+// rejected, provided that the record itself can be written.
 func TestTxWhoseConfigurationNeverComes(t *testing.T) {
 	t.Parallel()
 	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
@@ -439,7 +443,7 @@ func TestTxIsNotRejectedByAnOutage(t *testing.T) {
 	})
 }
 
-// openTx is a transaction that notes its calls.
+// openTx is a transaction that records which of its methods are called.
 type openTx struct {
 	store store.Store
 	err   error

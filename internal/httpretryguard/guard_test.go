@@ -10,7 +10,8 @@ import (
 	"github.com/claimonce/claimonce/internal/httpretryguard"
 )
 
-// These tests call the hooks by hand, to choose their order. Package provider tests the guard under net/http.
+// These tests call the httptrace hooks directly in order to control their order. The tests in package provider exercise
+// the guard through net/http.
 
 type lease struct{ err error }
 
@@ -27,7 +28,7 @@ func (c *conn) Close() error {
 	return nil
 }
 
-// connect gives a try a connection.
+// connect simulates a request obtaining a connection to addr.
 func connect(ctx context.Context, addr string) *conn {
 	c, trace := &conn{}, httptrace.ContextClientTrace(ctx)
 	trace.GetConn(addr)
@@ -39,7 +40,7 @@ func writeHeader(ctx context.Context, host string) {
 	httptrace.ContextClientTrace(ctx).WroteHeaderField("Host", []string{host})
 }
 
-// send makes a request through a proxy, and reports whether it has left.
+// send simulates a request to host through a proxy and reports whether the guard allowed it.
 func send(ctx context.Context, host string) bool {
 	c := connect(ctx, "proxy.test:3128")
 	writeHeader(ctx, host)
@@ -88,7 +89,8 @@ func TestContextEndsBeforeASecondRequestGetsItsConnection(t *testing.T) {
 	}
 }
 
-// The hooks don't say whose header is written, so the connection that came last may be the wrong one.
+// The trace hooks don't identify which request is writing its header, so the guard must close every connection that the
+// duplicate request might be using, not just the most recent one.
 func TestConcurrentRequestsLoseEachConnectionThatMayBeTheSecond(t *testing.T) {
 	t.Parallel()
 	ctx, _ := httpretryguard.WithGuard(t.Context(), &lease{}, true)
@@ -108,7 +110,7 @@ func TestEndedTapCountsNothingAndClosesNothing(t *testing.T) {
 	for _, blockRetries := range []bool{true, false} {
 		ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, blockRetries)
 		send(ctx, "bank.test")
-		httptrace.ContextClientTrace(ctx).GetConn("dead.test:443") // This try never gets a connection.
+		httptrace.ContextClientTrace(ctx).GetConn("dead.test:443") // This request never gets a connection.
 		waiting := connect(ctx, "proxy.test:3128")
 		counts := guard.End()
 		if ctx.Err() == nil {
@@ -124,7 +126,8 @@ func TestEndedTapCountsNothingAndClosesNothing(t *testing.T) {
 	}
 }
 
-// HTTP/2 writes no header for a try whose context has ended. Other steps share that try's connection.
+// HTTP/2 does not write the header of a canceled request, so the guard still tracks its connection. Other steps share
+// that connection, so a later request that is allowed must not cause it to be closed.
 func TestHeaderThatMayLeaveClosesNothing(t *testing.T) {
 	t.Parallel()
 	ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, true)
@@ -154,7 +157,7 @@ func TestEachResponseMayHaveAHundredInterimStatuses(t *testing.T) {
 	}
 }
 
-// A placeholder is what quic-go passes for an HTTP/3 connection.
+// A placeholder mimics the stub connection that quic-go passes to the trace hooks for HTTP/3.
 type placeholder struct{ net.Conn }
 
 func (placeholder) Close() error { panic("connection operation prohibited") }
@@ -185,7 +188,7 @@ func TestInnerStepsStatusDoesNotCountForTheOuterStepsRequest(t *testing.T) {
 	}
 }
 
-// A step may start background work that outlives it, and so outlives its lease.
+// A step may start background work that outlives both the step and its lease.
 func TestLeaseOfAnEndedStepBlocksNothing(t *testing.T) {
 	t.Parallel()
 	outerCtx, outer := httpretryguard.WithGuard(t.Context(), &lease{errors.New("expired")}, false)

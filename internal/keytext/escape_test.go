@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// keyOfFields returns the key of a body with two fields, or "" if the body has none.
+// keyOfFields returns the key derived from a JSON body with the fields a and b, or "" if no key can be derived.
 func keyOfFields(t *testing.T, a, b string) string {
 	t.Helper()
 	read, err := keytext.FromJSONFields([]string{"/0", "/1"})
@@ -25,7 +25,7 @@ func keyOfFields(t *testing.T, a, b string) string {
 	return key
 }
 
-// Stored records depend on these texts.
+// These encodings must not change, because stored records depend on them.
 func TestEncodingIsPinned(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("a", 300)
@@ -79,7 +79,7 @@ func FuzzDifferentFieldsStayDifferent(f *testing.F) {
 	f.Add("a", "b ", "a", "b\n")
 	f.Fuzz(func(t *testing.T, a, b, c, d string) {
 		one := keyOfFields(t, a, b)
-		if one == "" || !utf8.ValidString(strings.Join([]string{a, b, c, d}, " ")) { // JSON cannot hold them.
+		if one == "" || !utf8.ValidString(strings.Join([]string{a, b, c, d}, " ")) { // JSON requires UTF-8.
 			return
 		}
 		if (one == keyOfFields(t, c, d)) != (a == c && b == d) {

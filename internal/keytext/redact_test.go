@@ -44,14 +44,13 @@ func TestTextHidesTheKeyByDefault(t *testing.T) {
 	}
 }
 
-// A line that names a key by hand ignores LogRawKeys: it shows the raw key never, or always.
+// A log call that formats a key itself bypasses LogRawKeys, so it either always shows the raw key or never does.
 func TestNoLogLineNamesAKeyByHand(t *testing.T) {
 	t.Parallel()
 	byHand := regexp.MustCompile(`\.Hash\(\)|"(\w+_)?key(_hash)?",`)
 	noLogLines := []string{
-		"adapters/sqs/sendentry.go", // a FIFO group
-		"ops/telemetry/trace.go",    // a span
-		// These have LogValue methods for the application's own lines.
+		"adapters/sqs/sendentry.go", // uses the hash for a FIFO group ID
+		"ops/telemetry/trace.go",    // sets a span attribute
 		"consumer/event.go", "dedupe/observe.go", "store/key.go", "store/record.go",
 	}
 	root := os.DirFS("../..")

@@ -65,10 +65,10 @@ func TestHugeExponentsCostNothing(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	wantRejected(t, d, "1e1001", "1e-1001", "1e999999999", "-1e-999999999", "1e99999999999999999999999999",
-		"1e18446744073709551616", "1e-18446744073709551617", // 0 and -1 where an exponent wraps around
+		"1e18446744073709551616", "1e-18446744073709551617", // These exponents would overflow to 0 and -1.
 
 		"0."+strings.Repeat("0", 1000)+"1", "1"+strings.Repeat("0", 1001))
-	// Out of range as written, in range as a number.
+	// These exponents are out of range as written, but in range once the number is normalized.
 	wantEqual(t, d, "1", "0."+strings.Repeat("0", 4999)+"1e5000", "1"+strings.Repeat("0", 5000)+"e-5000")
 }
 
@@ -86,7 +86,7 @@ func TestDuplicateMembers(t *testing.T) {
 		`{"😀":1,"\ud83d\ude00":2}`,
 		`{"":1,"":2}`,
 	)
-	// The same name in two objects is no duplicate.
+	// Using the same name in two different objects is not a duplicate.
 	wantDistinct(t, d, `{"a":{"a":1},"b":{"a":1}}`, `[{"a":1},{"a":1}]`)
 
 	volatile := newDigester(t, fingerprint.Config{Volatile: []string{"/t"}})
@@ -135,7 +135,7 @@ func TestEscapedAndLiteralSpellings(t *testing.T) {
 	if want := "{\"k\":\"</\u2028&\x7f\"}"; err != nil || string(got) != want {
 		t.Errorf("Canonical = %q, %v; want %q", got, err, want)
 	}
-	// Reference digests made outside of Go are in TestVectors.
+	// TestVectors checks reference digests that were generated outside Go.
 }
 
 func TestOtherPayloadInAnyProcess(t *testing.T) {
@@ -183,7 +183,7 @@ func TestEverythingLeftOut(t *testing.T) {
 	}
 	d := newDigester(t, fingerprint.Config{Volatile: []string{"/a", "/items/*/t", "/list/*"}})
 	wantRejected(t, d, `{"a":1}`, `{"a":{"b":2}}`, `{"items":[{"t":1},{"t":2}]}`, `{"a":1,"list":[1,2]}`)
-	// Nothing was left out of these, or what is left is what the sender sent.
+	// These bodies are accepted because they either have no volatile members or keep at least one original value.
 	wantDistinct(t, d, `{}`, `[]`, `0`, `{"a":1,"list":[]}`, `{"a":1,"b":null}`, `{"items":[{}]}`)
 }
 
@@ -206,7 +206,7 @@ func TestSelectedPartOfAnEnvelope(t *testing.T) {
 	both := newDigester(t, fingerprint.Config{Select: "/data", Volatile: []string{"/data/sent", "/data/*/n"}})
 	wantEqual(t, both, `{"id":1,"data":{"sent":1,"x":{"n":1,"m":2}}}`, `{"id":2,"data":{"sent":2,"x":{"n":7,"m":2}}}`)
 	wantDistinct(t, both, `{"data":{"x":{"m":2}}}`, `{"data":{"x":{"m":3}}}`)
-	// What counts is what is left of the part, not of the envelope.
+	// Something must remain of the selected part; other members of the envelope don't count.
 	wantRejected(t, both, `{"id":1,"data":{"sent":1}}`)
 
 	element := newDigester(t, fingerprint.Config{Select: "/records/0/body"})
@@ -293,7 +293,7 @@ func TestLimits_Depth(t *testing.T) {
 	d := newDigester(t, fingerprint.Config{})
 	wantDistinct(t, d, nested(127), nested(128), mixed(64))
 	wantRejected(t, d, nested(129), mixed(65), strings.Repeat("[", 10_000_000))
-	// Depth is what is open at a time, not what was ever opened.
+	// The limit applies to the nesting depth, not to the total number of arrays and objects.
 	wantDistinct(t, d, "["+nested(127)+","+nested(127)+"]")
 }
 
@@ -334,8 +334,8 @@ func TestError_Offset(t *testing.T) {
 	}
 }
 
-// A parser that does work for each level, duplicate or member anew would not
-// finish these in a test's time.
+// These inputs would make the test time out if the parser repeated its work for each nesting level, duplicate or
+// member.
 func TestLimits_HostileShapes(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -352,9 +352,9 @@ func TestLimits_HostileShapes(t *testing.T) {
 	digest(t, d, strings.Repeat("1", 5_000_000))
 	digest(t, d, "0."+strings.Repeat("0", 1_000_000)+"e5")
 	digest(t, d, `"`+strings.Repeat(`\u0000`, 1_000_000)+`"`)
-	// Members that are really named * match a * once, not twice for each level.
+	// A member literally named "*" must match a wildcard only once, or the work would double at each level.
 	deep := newDigester(t, fingerprint.Config{Volatile: []string{strings.Repeat("/*", 60) + "/x"}})
 	digest(t, deep, strings.Repeat(`{"*":`, 60)+"1"+strings.Repeat("}", 60))
-	// Every level has its members in the wrong order around a large inner one.
+	// Every level needs its members reordered, and the innermost value is large.
 	digest(t, d, strings.Repeat(`{"b":1,"a":`, 128)+`"`+strings.Repeat("x", 100_000)+`"`+strings.Repeat("}", 128))
 }

@@ -20,7 +20,7 @@ var secret = []byte("0123456789abcdef")
 func TestEveryFieldCounts(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
-	// Moving a character from one field to the next must show.
+	// Moving a character from one field to the next must change the digest.
 	requests := []payloadhash.Request{
 		{},
 		{Tenant: "ab", Operation: "c"},
@@ -73,7 +73,7 @@ func TestScheme(t *testing.T) {
 	}
 }
 
-// Forgetting to change Version must not turn old records into key reuse.
+// Changing the rules without changing Version must not cause duplicates of old requests to be reported as key reuse.
 func TestChangedRulesChangeTheScheme(t *testing.T) {
 	t.Parallel()
 	configs := []fingerprint.Config{
@@ -236,7 +236,7 @@ func TestNothingSecretIsShown(t *testing.T) {
 			}
 		}
 	}
-	// A body cut off or broken anywhere must not appear in the error.
+	// The error must not quote the body, no matter where the body is truncated or corrupted.
 	const body = `{"PAYLOAD":"PAYLOAD","x":[12345678,{"PAYLOAD":true}],"b":"\u0041PAYLOAD"}`
 	for i := range len(body) {
 		for _, broken := range []string{body[:i], body[:i] + "\x00" + body[i:], body[:i] + "PAYLOAD" + body[i:]} {
@@ -248,10 +248,9 @@ func TestNothingSecretIsShown(t *testing.T) {
 	}
 }
 
-// fingerprints.json is published for other implementations. Its canonical forms and
-// digests were made once by hand with testdata/reference.py (Python's json and
-// decimal modules), never by this package, so these tests compare two programs
-// that share no code.
+// A vector is a test case from fingerprints.json, which is published for other implementations. Its canonical forms and
+// digests were generated once with testdata/reference.py (using Python's json and decimal modules), never by this
+// package, so these tests compare two independent implementations.
 type vector struct {
 	Name   string
 	Config struct {
@@ -323,7 +322,7 @@ func TestVectors(t *testing.T) {
 		t.Run(v.Name, func(t *testing.T) {
 			t.Parallel()
 			d, r := v.digester(t), v.request(t)
-			if v.Config.Format == "raw" { // Any body is hashed like this to compare it with a record of bytes.
+			if v.Config.Format == "raw" { // If the stored digest covers raw bytes, even JSON is hashed as bytes.
 				if got, err := d.DigestWithScheme(payloadhash.SchemeOf(v.Digest), r); err != nil || got != v.Digest {
 					t.Errorf("DigestWithScheme = %q, %v; want %q", got, err, v.Digest)
 				}
@@ -388,7 +387,7 @@ func TestDigestOfBytesFollowsSecretVersionAndPrevious(t *testing.T) {
 	}
 }
 
-// wantDistinctBodies wants a digest of its own for each body, whether or not it is JSON.
+// wantDistinctBodies checks that each body has a unique digest, whether or not it is JSON.
 func wantDistinctBodies(t *testing.T, d *payloadhash.Digester, bodies ...string) {
 	t.Helper()
 	seen := map[string]bool{}
@@ -401,7 +400,7 @@ func wantDistinctBodies(t *testing.T, d *payloadhash.Digester, bodies ...string)
 	}
 }
 
-// The canonical form means what it was made from: it is its own canonical form.
+// Canonicalization is idempotent: applying it to a canonical form changes nothing.
 func TestVectors_CanonicalFormIsStable(t *testing.T) {
 	t.Parallel()
 	accepted, _ := readVectors(t)
@@ -438,7 +437,7 @@ func digest(tb testing.TB, d *payloadhash.Digester, body string) string {
 	return got
 }
 
-// wantEqual and wantDistinct compare every body with every other one.
+// wantEqual checks that all bodies have the same digest.
 func wantEqual(t *testing.T, d *payloadhash.Digester, bodies ...string) {
 	t.Helper()
 	for _, body := range bodies[1:] {
@@ -463,7 +462,7 @@ func wantDistinct(t *testing.T, d *payloadhash.Digester, bodies ...string) {
 func wantRejected(t *testing.T, d *payloadhash.Digester, bodies ...string) {
 	t.Helper()
 	for _, body := range bodies {
-		for range 2 { // a duplicate is rejected as the first delivery was
+		for range 2 { // A redelivery must be rejected just like the first delivery.
 			got, err := d.Digest(request(body))
 			var typed *payloadhash.MalformedBodyError
 			if got != "" || !errors.As(err, &typed) || !errors.Is(err, fingerprint.ErrMalformed) {

@@ -1,6 +1,6 @@
 package payloadhash
 
-// Canonical shows tests the text that is hashed.
+// Canonical returns the canonical form of body, which is the text that gets hashed.
 func (d *Digester) Canonical(body []byte) ([]byte, error) {
 	return d.current.canonicalBody(body, d.current.getScratch())
 }

@@ -13,8 +13,8 @@ import (
 
 const fuzzDepth = 128
 
-// FuzzCanonical compares the parser with the oracle: what one rejects the other
-// rejects, and what both accept has one canonical form.
+// FuzzCanonical compares the parser with the oracle. They must reject the same inputs and produce the same canonical
+// form for all others.
 func FuzzCanonical(f *testing.F) {
 	accepted, rejected := readVectors(f)
 	for _, v := range append(accepted, rejected...) {
@@ -23,7 +23,7 @@ func FuzzCanonical(f *testing.F) {
 	d := newDigester(f, fingerprint.Config{})
 	f.Fuzz(func(t *testing.T, body []byte) {
 		if len(body) == 0 || len(body) > 4096 {
-			t.Skip() // no JSON at all; and the oracle is slow
+			t.Skip() // An empty body is not JSON, and the oracle is too slow for large ones.
 		}
 		agree(t, d, body)
 	})
@@ -53,7 +53,7 @@ func agree(t *testing.T, d *payloadhash.Digester, body []byte) {
 	}
 }
 
-// FuzzPointers does the same with pointers.
+// FuzzPointers is like FuzzCanonical, but also fuzzes the JSON pointers in Select and Volatile.
 func FuzzPointers(f *testing.F) {
 	f.Add([]byte(`{"a":{"b":[1,{"c":2}]},"*":3}`), "/a/b/*/c", "/*/b/0", "/a")
 	f.Add([]byte(`{"a":{"b":{"T":1,"t":2},"c":3},"d":[{"T":1,"t":2}]}`), "/a/b/*", "/a/x", "/a")
@@ -82,15 +82,15 @@ func agreePointers(t *testing.T, body []byte, selected string, volatile ...strin
 	}
 }
 
-// TestOracle_RandomDocuments runs the comparison of FuzzCanonical on bodies made
-// to be nearly valid, in every ordinary test run.
+// This test compares the parser with the oracle on random, nearly valid bodies, so that the comparison runs even
+// without fuzzing.
 func TestOracle_RandomDocuments(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	rng := rand.New(rand.NewPCG(1+basetest.FirstSeed(t), 2))
 	for range basetest.SeedCount(1_500, 6_000) {
 		body := randomValue(rng, 4)
-		for range rng.IntN(3) { // most bodies have a defect or two
+		for range rng.IntN(3) { // Most bodies get one or two mutations.
 			body = mutate(rng, body)
 		}
 		if len(body) > 0 {
@@ -157,7 +157,7 @@ func mutate(rng *rand.Rand, body []byte) []byte {
 	return body
 }
 
-// FuzzDigest: two requests have one digest if they are one request, and only then.
+// FuzzDigest checks that two requests have the same digest if and only if they are equivalent.
 func FuzzDigest(f *testing.F) {
 	f.Add("acme", "refund", "POST", "/a", []byte(`{"n":1.0}`),
 		"acme", "refund", "POST", "/a", []byte(`{ "n" : 10e-1 }`))

@@ -15,8 +15,7 @@ import (
 	"unicode/utf8"
 )
 
-// oracle computes the canonical form slowly and by other means: the standard
-// library's decoder, a tree of values, and rational numbers.
+// oracle is a slow, independent implementation of the canonical form, built on encoding/json and math/big.
 func oracle(body []byte, maxDepth int) (string, error) {
 	return oracleBy(body, maxDepth, strings.EqualFold)
 }
@@ -113,8 +112,8 @@ func oracleNumber(text string) (string, error) {
 	if strings.Trim(mantissa, "-0.") == "" {
 		return "0", nil
 	}
-	// Rational numbers expand exponents, so absurd ones are kept away from them.
-	// The digits of a test body cannot make up for that many.
+	// big.Rat expands exponents in full, so reject huge ones first. No test body has enough digits to bring such an
+	// exponent back into range.
 	if n, err := strconv.ParseInt(exponent, 10, 64); exponent != "" && (err != nil || n > 6_000 || n < -6_000) {
 		return "", errors.New("exponent")
 	}
@@ -145,8 +144,8 @@ func oracleNumber(text string) (string, error) {
 	return fmt.Sprintf("%de%d", n, power), nil
 }
 
-// hasLoneSurrogate looks at escapes only. In valid JSON a backslash occurs in
-// strings only and always takes the next character with it.
+// hasLoneSurrogate reports whether body contains an escaped surrogate that is not part of a pair. It does not need to
+// parse body, because in valid JSON a backslash occurs only in strings and always escapes the next character.
 func hasLoneSurrogate(body string) bool {
 	escapes := regexp.MustCompile(`(?s)\\(u[0-9a-fA-F]{4}|.)`).FindAllStringIndex(body, -1)
 	for i := 0; i < len(escapes); i++ {
@@ -174,8 +173,8 @@ func surrogate(body string, at []int) rune {
 	return rune(unit)
 }
 
-// oracleCut is the oracle for bodies with Select and Volatile: it walks a tree of
-// values. The pointers are ones that New accepted.
+// oracleCut is like oracle, but first applies Select and Volatile to the decoded body. The pointers must already have
+// been validated by New.
 func oracleCut(body []byte, selected string, volatile ...string) (string, error) {
 	if _, err := oracleBy(body, fuzzDepth, func(a, b string) bool { return a == b }); err != nil {
 		return "", err
@@ -238,8 +237,8 @@ func oracleBelow(pointers [][]string, token string) (below [][]string) {
 	return below
 }
 
-// oraclePrune returns what is left of value, how many scalars and empty
-// containers of it were kept, and whether anything was left out.
+// oraclePrune removes the parts of value that match pointers. It returns what remains, the number of scalars and empty
+// containers that were kept, and whether anything was removed.
 func oraclePrune(value any, pointers [][]string) (pruned any, kept int, cut bool) {
 	children := oracleChildren(value)
 	if len(children) == 0 {
@@ -257,7 +256,7 @@ func oraclePrune(value any, pointers [][]string) (pruned any, kept int, cut bool
 		kept, cut = kept+n, cut || c
 	}
 	if oracleAlike(left, children) {
-		return func() {}, kept, cut // No JSON can be made of it.
+		return func() {}, kept, cut // A func makes json.Marshal fail, which rejects the body.
 	}
 	list, ok := value.([]any)
 	if !ok {

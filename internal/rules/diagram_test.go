@@ -7,16 +7,17 @@ import (
 	"testing"
 )
 
-// rareTransitions are those that the diagram of docs/how-it-works.md leaves out.
+// rareTransitions returns the state transitions that are omitted from the diagram in docs/how-it-works.md.
 func rareTransitions() []string {
 	return []string{
-		// An operator terminates it. A job that gives up after an unknown attempt causes the first one too.
+		// An operator terminates the operation. The first transition also occurs when a job gives up after an attempt
+		// with an unknown outcome.
 		"in_progress → terminated", "unknown → terminated", "failed → terminated",
-		// An operator corrects a wrong import.
+		// An operator corrects a record that was imported by mistake.
 		"completed → terminated",
 		// An operator allows a retry.
 		"failed → retryable", "terminated → retryable",
-		// An operator resolves it, or a stalled worker reports its success late.
+		// An operator resolves the operation, or a stalled worker reports its success late.
 		"retryable → completed", "failed → completed", "terminated → completed",
 		// A worker cancels a first claim that got no response from the store.
 		"absent → retryable",

@@ -10,7 +10,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "rewrite what the stories print")
 
-// golden compares with a file, or writes it.
+// golden compares got with the golden file at path, or updates the file if -rewrite is set.
 func golden(t *testing.T, path, got string) {
 	t.Helper()
 	if *rewrite {

@@ -36,7 +36,8 @@ var (
 	wantOutcome    = dedupetest.WantClaimOutcome
 )
 
-// rerunWithin is the recovery of mode Rerun. A key TTL of 0 means forever.
+// rerunWithin returns a Rerun recovery for a provider that remembers keys for the given duration, or forever if it is
+// 0.
 func rerunWithin(memory time.Duration) dedupe.Recovery {
 	if memory == 0 {
 		return dedupe.AtLeastOnce()
@@ -44,7 +45,7 @@ func rerunWithin(memory time.Duration) dedupe.Recovery {
 	return dedupe.SameKey(memory)
 }
 
-// The code below builds the records of the tables.
+// The helpers below build the records used in the transition tables.
 
 func windowOf(d time.Duration) change { return func(r *store.Record) { r.Window = d } }
 
@@ -58,7 +59,7 @@ func with(rec store.Record, changes ...change) store.Record {
 	return rec
 }
 
-// claimedBefore is what any record has in common whose first attempt was half an hour ago.
+// claimedBefore returns a base record whose first attempt was claimed half an hour ago.
 func claimedBefore(mode store.RecoveryMode) store.Record {
 	at := ago(30 * time.Minute)
 	return store.Record{
@@ -88,7 +89,7 @@ func retryable() store.Record {
 	return r
 }
 
-// partiallyCompleted has completed the step reserve.
+// partiallyCompleted returns a retryable record whose "reserve" step has completed.
 func partiallyCompleted() store.Record {
 	r := retryable()
 	r.Steps = []store.Step{{Name: "reserve", StartedAt: ago(time.Minute), State: store.StepCompleted, ProviderID: "h1"}}
@@ -117,7 +118,7 @@ func completed() store.Record {
 	return r
 }
 
-// sending carries one message.
+// sending returns a completed record with one unsent outbox message.
 func sending() store.Record {
 	return with(completed(), func(r *store.Record) {
 		r.ExpiresAt = time.Time{}
@@ -134,7 +135,8 @@ func failed() store.Record {
 	return r
 }
 
-// terminated keeps its owner, as a record does that was unknown or whose lease expired.
+// terminated returns a terminated record that still has its owner, as happens when an operation is terminated after an
+// unknown outcome or an expired lease.
 func terminated() store.Record {
 	r := failed()
 	r.State = store.StateTerminated
@@ -144,7 +146,7 @@ func terminated() store.Record {
 	return r
 }
 
-// terminatedJob has returned a permanent error after an attempt in doubt.
+// terminatedJob returns the record of a job that failed permanently after an attempt with an unknown outcome.
 func terminatedJob() store.Record {
 	r := with(failed(), inMode(store.Rerun))
 	r.State = store.StateTerminated
@@ -167,7 +169,7 @@ func retriedImport() store.Record {
 	return *startState{}.rules().Apply(new(importedAs(store.StateTerminated)), retry, ago(time.Minute)).Next
 }
 
-// expire gives the last moment at which the record counts as expired, margin included.
+// expire returns r with the latest ExpiresAt that still counts as expired, allowing for clock skew.
 func expire(r store.Record) store.Record { r.ExpiresAt = ago(maxClockSkew); return r }
 
 func doubtful(r *store.Record) { r.UnknownEffect = store.UnknownEffectOpen }
@@ -200,7 +202,7 @@ func leaseEnded(before time.Duration) change {
 	return func(r *store.Record) { r.Lease.LockedUntil, r.Lease.HeartbeatAt = ago(before), ago(before+lease) }
 }
 
-// A record whose generation was raised never expires.
+// generation sets VoidGeneration to n. It also clears ExpiresAt, because a record with voided keys never expires.
 func generation(n int) change {
 	return func(r *store.Record) { r.Downstream.VoidGeneration, r.ExpiresAt = n, time.Time{} }
 }
@@ -209,14 +211,14 @@ func reconcilingFor(left time.Duration) change {
 	return func(r *store.Record) { r.Reconcile.Owner, r.Reconcile.Until, r.Reconcile.Attempts = "rec", in(left), 1 }
 }
 
-// A namedEvent is one column of the table.
+// A namedEvent is one column of the transition table.
 type namedEvent struct {
 	name  string
-	about string // for the document
+	about string // description shown in failure messages
 	event rules.Event
 }
 
-// tableEvents lists every event in every variant that the rules tell apart.
+// tableEvents returns the events of the transition table, with an entry for each variant that the table distinguishes.
 func tableEvents() []namedEvent {
 	claim := rules.Claim{Owner: "new", Fingerprint: requestA, Mode: store.NoRerun}
 	other, own, older := claim, claim, claim
@@ -351,9 +353,9 @@ func resultFor(to store.State, res *store.Result) *store.Result {
 	return nil
 }
 
-// groups are names for events that often share a cell.
+// groups defines shorthand names for sets of events that often have the same expected result.
 var groups = map[string]string{
-	// No record but a completed one has messages to send.
+	// The mark_sent events are included because only a completed record has messages to send.
 	"former owners": "renew stranger; start_step stranger; fail stranger; release stranger; mark_unknown stranger; " +
 		"mark_sent; mark_sent stranger",
 	"renewals": "renew; renew not started; start_step; start_step again",

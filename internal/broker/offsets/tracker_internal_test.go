@@ -14,7 +14,7 @@ import (
 
 var topic = [16]byte{1, 2, 3}
 
-// model is the same in the plainest form.
+// model is a minimal reference implementation of Tracker.
 type model struct {
 	base, next int64
 	open       map[int64]bool
@@ -26,8 +26,8 @@ func (m *model) advance() {
 	}
 }
 
-// Whatever the gaps and the order in which records get done: the base is the lowest that is open, each record is taken
-// once, and what a commit's metadata says is true.
+// Regardless of gaps in the offsets and the order in which records finish, the base must be the lowest unfinished
+// offset, each record must be processed once, and the commit metadata must be accurate.
 func TestTrackerAgainstAModel(t *testing.T) {
 	t.Parallel()
 	for seed := range basetest.Seeds(t, basetest.SeedCount(60, 300)) {
@@ -75,7 +75,8 @@ func TestTrackerAgainstAModel(t *testing.T) {
 	}
 }
 
-// wantRestored: the next owner passes over nothing that is open, and over all that is done if the metadata had room.
+// wantRestored checks that the partition's next owner never skips an unfinished record, and that it skips every
+// finished record as long as they all fit in the commit metadata.
 func (m *model) wantRestored(t *testing.T, tr *Tracker, rnd *rand.Rand) {
 	t.Helper()
 	limit := 4096
@@ -103,7 +104,7 @@ func (m *model) wantRestored(t *testing.T, tr *Tracker, rnd *rand.Rand) {
 	}
 }
 
-// readAll adds the offsets below end, and returns those that the tracker takes.
+// readAll adds the remaining offsets below end to tr and returns the ones that it did not skip.
 func readAll(tr *Tracker, end int64) (taken []int64) {
 	for offset := tr.NextOffset(); offset < end; offset++ {
 		if tr.Add(offset, 1) == Process {
@@ -113,7 +114,7 @@ func readAll(tr *Tracker, end int64) (taken []int64) {
 	return taken
 }
 
-// handOver returns the tracker of the next owner.
+// handOver simulates a rebalance. It returns the tracker that the next owner would restore from tr's commit metadata.
 func handOver(t *testing.T, tr *Tracker, delays RecordDelays) *Tracker {
 	t.Helper()
 	text := EncodeMetadata(tr, delays, topic, 4096)
@@ -129,7 +130,7 @@ func TestMapHoldsAThousandScatteredOpenRecordsOrADenseStretch(t *testing.T) {
 	for seed := range basetest.Seeds(t, 20) {
 		rnd := rand.New(rand.NewPCG(seed, 2))
 		tr := New(0, nil)
-		keep := rnd.Int64N(100) + 2 // One of so many stays open.
+		keep := rnd.Int64N(100) + 2 // On average, 1 in keep records stays unfinished.
 		for _, offset := range readAll(tr, max(1000*keep, 1<<14))[1:] {
 			if rnd.Int64N(keep) != 0 {
 				tr.MarkDone(offset)
@@ -191,7 +192,8 @@ func TestForgetKeepsTheRestOfTheMap(t *testing.T) {
 	}
 }
 
-// A record of a later leader epoch may stand where one was that is lost.
+// A new leader may reuse the offset of a lost record, so an offset that was marked done in an earlier leader epoch must
+// not be skipped.
 func TestAMapSaysNothingOfALaterEpoch(t *testing.T) {
 	t.Parallel()
 	tr := New(10, nil)
@@ -208,8 +210,8 @@ func TestAMapSaysNothingOfALaterEpoch(t *testing.T) {
 	}
 }
 
-// An owner that had the partition for a moment, and read only the first records of it, loses nothing of what the one
-// before it knew.
+// A consumer that owns the partition only briefly, and reads just its first few records, must still pass on all the
+// done offsets that it inherited from the previous owner.
 func TestAMapOutlivesAShortOwner(t *testing.T) {
 	t.Parallel()
 	const n = 5000
@@ -283,7 +285,7 @@ func TestForeignMetadataIsIgnored(t *testing.T) {
 	}
 }
 
-// Two maps of one partition know more than each.
+// Merging two snapshots of a partition yields the union of their done offsets.
 func TestMerge(t *testing.T) {
 	t.Parallel()
 	a, b := New(10, nil), New(12, nil)
@@ -313,7 +315,7 @@ func TestMerge(t *testing.T) {
 	}
 }
 
-// FuzzParse gives each body a right checksum, or no input would reach the parser.
+// FuzzParse adds a valid checksum to each input, because otherwise none of them would reach the parser.
 func FuzzParse(f *testing.F) {
 	const most = math.MaxInt64
 	for _, numbers := range [][]int64{

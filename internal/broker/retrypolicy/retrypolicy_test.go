@@ -74,7 +74,7 @@ func TestLastFourWaitsAreStretched(t *testing.T) {
 	}
 }
 
-// docs/lambda.md and the promise F2 rest on these sums.
+// Both docs/lambda.md and guarantee F2 in package sched (outages cause no dead letters) rely on these total delays.
 func TestReceivesOutlastAnOutage(t *testing.T) {
 	t.Parallel()
 	for limit, want := range map[int]time.Duration{5: 71 * minute, 100: 24 * hour} {
