@@ -48,7 +48,7 @@ func TestCallsPerClaim(t *testing.T) {
 		_, _ = step(t.Context(), engine.WrapOpaque[dedupe.Operation](a.Operation), "charge", errNotNow)
 		calls("start_step", 0, 1)
 		dedupetest.RunHandler(t.Context(), a.Operation, returning(dedupe.NotCommitted(errors.New("no"))))
-		calls("release that exhausts", 0, 1)
+		calls("release after the last attempt", 0, 1)
 		a = claim(t, client, bodyA)
 		calls("claim of a retryable record", 0, 2)
 		_, _ = completeStep(t.Context(), a.Operation, "charge")
@@ -62,7 +62,7 @@ func TestCallsPerClaim(t *testing.T) {
 		calls("expired key", 0, 1)
 		time.Sleep(66 * time.Second)
 		wantOutcome(t, claim(t, client, bodyA), outcome.Exhausted)
-		calls("exhausted at a claim", 0, 2)
+		calls("claim with no attempts left", 0, 2)
 		claim(t, client, bodyA)
 		calls("redrive", 0, 2)
 	})
@@ -71,13 +71,13 @@ func TestCallsPerClaim(t *testing.T) {
 func TestOwnWriteIsNoRival(t *testing.T) {
 	t.Parallel()
 	for name, faults := range map[string][]fault{
-		"the engine repeats":      {loseResponse},
-		"and once more":           {loseResponse, loseResponse},
-		"the store's own client":  {dedupetest.RepeatedBySDK},
-		"lost on its way, then":   {loseRequest, loseResponse},
-		"late, after the repeat":  {delayed},
-		"both of them repeat":     {loseResponse, dedupetest.RepeatedBySDK},
-		"late, and the next lost": {delayed, loseResponse},
+		"response lost":                     {loseResponse},
+		"response lost twice":               {loseResponse, loseResponse},
+		"retried by the SDK":                {dedupetest.RepeatedBySDK},
+		"request lost, then response lost":  {loseRequest, loseResponse},
+		"write arrives after its retry":     {delayed},
+		"retried by the engine and the SDK": {loseResponse, dedupetest.RepeatedBySDK},
+		"write delayed, then response lost": {delayed, loseResponse},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -115,7 +115,7 @@ func TestClaimWithdrawnSinceItsContextEnded(t *testing.T) {
 		ln.FailNext(loseResponse)
 		ln.BeforeWrite = func(store.Record) { cancel() }
 		if _, err := dedupetest.EngineOf(client).Claim(ctx, request(t, client, key, bodyA)); err == nil {
-			t.Fatal("a claim succeeded after its context had ended")
+			t.Fatal("the claim succeeded after its context was canceled")
 		}
 		if rec := ln.Get(key); rec.State != store.StateRetryable || rec.Retry.Attempt != 0 {
 			t.Errorf("the record is %v with attempt %d; want retryable, 0", rec.State, rec.Retry.Attempt)
@@ -171,7 +171,7 @@ func TestClaimRejectsBadRequests(t *testing.T) {
 		t.Errorf("malformed body: got %v, want %v", err, fingerprint.ErrMalformed)
 	}
 	if loads, swaps := mapStore.TakeCallCounts(); loads+swaps > 0 {
-		t.Errorf("%d calls to the store for requests that cannot be accepted", loads+swaps)
+		t.Errorf("got %d store calls for invalid requests, want none", loads+swaps)
 	}
 }
 

@@ -44,7 +44,7 @@ func TestWarnsOnceEachTimeThatTheClocksMoveApart(t *testing.T) {
 		records.Skew = c.ahead
 		claim(t, client, bodyA)
 		if got := strings.Count(log.String(), "clocks of this machine and the store differ"); got != c.warnings {
-			t.Errorf("clock ahead by %v: got %d warnings in all, want %d", c.ahead, got, c.warnings)
+			t.Errorf("clock ahead by %v: got %d warnings in total, want %d", c.ahead, got, c.warnings)
 		}
 	}
 }

@@ -32,7 +32,7 @@ func TestObserveThatEndsItsGoroutine(t *testing.T) {
 		for range 4 {
 			time.Sleep(time.Minute)
 			if rec := ln.Get(key); !rec.Lease.LockedUntil.After(time.Now()) {
-				t.Fatalf("the lease lapsed at %v", rec.Lease.LockedUntil)
+				t.Fatalf("the lease expired at %v", rec.Lease.LockedUntil)
 			}
 		}
 		if s := <-reported; s.State != store.StateCompleted {
@@ -40,7 +40,7 @@ func TestObserveThatEndsItsGoroutine(t *testing.T) {
 		}
 	})
 	if text := said.String(); !strings.Contains(text, "the callback ended its goroutine") {
-		t.Errorf("logged %q, want what happened", text)
+		t.Errorf("logged %q, want a report of the callback's Goexit", text)
 	}
 }
 
@@ -86,7 +86,7 @@ func TestRenewalThatTheEngineCancelsIsNoStoreError(t *testing.T) {
 			}
 		})
 		if got := failures.Load(); got != want {
-			t.Errorf("a handler of %v: got %d store errors, want %d", runs, got, want)
+			t.Errorf("handler running for %v: got %d store errors, want %d", runs, got, want)
 		}
 	}
 }
@@ -119,7 +119,7 @@ func TestMisconfigurationIsNotRepeatedAtOnce(t *testing.T) {
 		m.broken.Store(true)
 		_, err := dedupetest.EngineOf(client).Claim(t.Context(), request(t, client, key, bodyA))
 		if !errors.Is(err, dedupe.ErrMisconfigured) || m.calls.Load() != 2 {
-			t.Errorf("got %v after %d calls, want one, and one that gives the claim up", err, m.calls.Load())
+			t.Errorf("got %v after %d calls, want ErrMisconfigured after 2 (claim and release)", err, m.calls.Load())
 		}
 		m.broken.Store(false)
 		op := claim(t, client, bodyA).Operation
@@ -129,11 +129,11 @@ func TestMisconfigurationIsNotRepeatedAtOnce(t *testing.T) {
 		go func() { reported <- dedupetest.RunHandler(t.Context(), op, returning(nil)) }()
 		time.Sleep(time.Minute)
 		if n := m.calls.Load(); n < 10 || n > 60 {
-			t.Errorf("%d calls in a minute, want it tried again, with pauses", n)
+			t.Errorf("got %d calls in a minute, want 10 to 60 (retries with backoff)", n)
 		}
 		m.broken.Store(false)
 		if s := <-reported; s.State != store.StateCompleted {
-			t.Errorf("got %v, %v, want completed once it is fixed", s.State, s.Err)
+			t.Errorf("got %v, %v, want completed once the configuration is fixed", s.State, s.Err)
 		}
 	})
 }

@@ -80,7 +80,7 @@ func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
 					}
 					end := ln.Get(key).Lease.ClaimedAt.Add(lease)
 					if late := stopped.Sub(end); late >= 0 {
-						t.Errorf("the handler was told to stop %v after its lease", late)
+						t.Errorf("the handler was canceled %v after its lease expired", late)
 					}
 				})
 			})
@@ -92,7 +92,7 @@ func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
 func TestRenewalGoesOnAfterErrors(t *testing.T) {
 	t.Parallel()
 	for name, faults := range map[string][]fault{
-		"lost": {loseRequest, loseRequest}, "responses lost": {loseResponse, loseResponse},
+		"requests lost": {loseRequest, loseRequest}, "responses lost": {loseResponse, loseResponse},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
@@ -126,7 +126,7 @@ func TestRenewalGoesOnWhileTheHandlerWindsDown(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		wantOutcome(t, claim(t, client, bodyA), outcome.InProgress)
 		if s := <-done; s.State != store.StateRetryable || s.Record.Retry.Attempt != 0 {
-			t.Errorf("got %v with attempt %d; want retryable, uncounted", s.State, s.Record.Retry.Attempt)
+			t.Errorf("got %v with attempt %d; want retryable with attempt 0", s.State, s.Record.Retry.Attempt)
 		}
 	})
 }
@@ -136,7 +136,7 @@ func TestHandlerThatDoesNotReturn(t *testing.T) {
 	t.Parallel()
 	for name, handler := range map[string]dedupetest.Handler{
 		"panic": func(context.Context, *dedupe.Operation) (dedupe.Result, error) { panic("card 4111") },
-		"nil reference": func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+		"nil dereference": func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 			var p *int
 			return dedupe.Result{Status: *p}, nil
 		},
@@ -174,7 +174,7 @@ func TestNotStartedSinceTheContextIsOver(t *testing.T) {
 		s := dedupetest.RunHandler(ctx, a.Operation, returning(nil))
 		if s.State != store.StateRetryable || ln.Get(key).Retry.Attempt != 0 ||
 			!errors.Is(s.HandlerErr, dedupe.ErrDraining) {
-			t.Errorf("got %v, attempt %d, %v; want retryable, uncounted",
+			t.Errorf("got %v, attempt %d, %v; want retryable, attempt 0, ErrDraining",
 				s.State, ln.Get(key).Retry.Attempt, s.HandlerErr)
 		}
 	})
@@ -200,7 +200,7 @@ func TestInnerOperationNeverStarted(t *testing.T) {
 			return err
 		})
 		if s.State != store.StateUnknown {
-			t.Errorf("got %v, want unknown: the outer one had started", s.State)
+			t.Errorf("got %v, want unknown because the outer step had started", s.State)
 		}
 	})
 }

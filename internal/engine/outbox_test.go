@@ -17,7 +17,7 @@ import (
 func TestMarkSentIsWrittenOnce(t *testing.T) {
 	t.Parallel()
 	for name, f := range map[string]fault{
-		"lost": loseResponse, "never arrives": loseRequest, "repeated by the client": dedupetest.RepeatedBySDK,
+		"response lost": loseResponse, "request lost": loseRequest, "retried by the SDK": dedupetest.RepeatedBySDK,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -28,14 +28,14 @@ func TestMarkSentIsWrittenOnce(t *testing.T) {
 					ln.FailNext(f)
 					if _, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, false); err != nil ||
 						ln.Get(key).HasUnsentMessages() {
-						t.Fatalf("%v, unsent %v", err, ln.Get(key).HasUnsentMessages())
+						t.Fatalf("got error %v and unsent=%v, want nil and false", err, ln.Get(key).HasUnsentMessages())
 					}
 					at := ln.Get(key).Outbox.SentAt
 					time.Sleep(time.Minute)
 					// Simulate a second caller that has a stale copy of the record.
 					if _, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, true); err != nil ||
 						!ln.Get(key).Outbox.SentAt.Equal(at) {
-						t.Errorf("%v, recorded again at %v", err, ln.Get(key).Outbox.SentAt)
+						t.Errorf("got error %v and SentAt %v, want nil and no change", err, ln.Get(key).Outbox.SentAt)
 					}
 				})
 		})
@@ -50,10 +50,10 @@ func TestMessagesOutliveALargeResult(t *testing.T) {
 	client := newClient(t, bounded{ln}, dedupe.AtLeastOnce(), office.DedupeConfig())
 	rec := completing(t, client, dedupe.Result{Status: 201, Body: []byte(incompressible(3000))}, sendingTo(t, "mails"))
 	if rec.Result.Omitted != store.OmittedTooLarge || !rec.HasUnsentMessages() {
-		t.Fatalf("got %+v, %d to send", rec.Result, rec.Outbox.Count)
+		t.Fatalf("got %+v and %d unsent messages, want no body and 1 message", rec.Result, rec.Outbox.Count)
 	}
 	if _, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, false); err != nil || len(office.Sent) != 1 {
-		t.Errorf("%v, sent %d", err, len(office.Sent))
+		t.Errorf("got error %v and %d sends, want nil and 1", err, len(office.Sent))
 	}
 }
 
@@ -68,6 +68,6 @@ func TestBeginReconcileOfASeenRecord(t *testing.T) {
 	_, err := engine.BeginReconcile(t.Context(), dedupetest.EngineOf(client), key,
 		engine.ReconcileOptions{Record: &seen})
 	if loads, swaps := mapStore.TakeCallCounts(); err != nil || loads != 0 || swaps != 1 {
-		t.Errorf("%v after %d reads and %d writes, want one write", err, loads, swaps)
+		t.Errorf("got error %v after %d reads and %d writes, want success with a single write", err, loads, swaps)
 	}
 }

@@ -53,7 +53,7 @@ func TestTransitionOfAFailedWrite(t *testing.T) {
 		}
 		for _, o := range seen {
 			if o.Outcome != 0 || o.From != o.To || o.Err == nil || o.Incident != 0 || o.Key != key {
-				t.Errorf("got %+v; want the error alone", o)
+				t.Errorf("got %+v; want an error with no outcome or state change", o)
 			}
 		}
 	})
@@ -107,11 +107,11 @@ func TestACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
 	}
 	if res := replayedResult(t, client, claim(t, client, bodyA).Record); string(res.Body) != "right" ||
 		rec.HasUnsentMessages() {
-		t.Errorf("got %q and %d messages, want right and none", res.Body, rec.Outbox.Count)
+		t.Errorf("got %q and %d messages, want the corrected body and no messages", res.Body, rec.Outbox.Count)
 	}
 	if dedupetest.EngineOf(client).Rules().Apply(&rec, rules.Complete{Owner: first.Lease.Owner, Result: first.Result},
 		dedupetest.EngineOf(client).Now()).Write {
-		t.Error("a late repeat of the completion undoes the correction")
+		t.Error("a late retry of the completion would undo the correction")
 	}
 }
 
@@ -122,7 +122,7 @@ func TestHarmfulCorrectionsAreRejected(t *testing.T) {
 		replay store.ReplayMode
 		body   string
 	}{
-		"loses the seal":     {codec: xor{}, body: "right"},
+		"drops encryption":   {codec: xor{}, body: "right"},
 		"must not be stored": {replay: store.ReplayNever, body: "right"},
 		"too large":          {body: "more than ten bytes"},
 	} {

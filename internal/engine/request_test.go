@@ -131,7 +131,7 @@ func TestOlderSchemesAreStillRecognized(t *testing.T) {
 		wantOutcome(t, b, outcome.Claimed)
 		again, err := completeStep(t.Context(), b.Operation, "charge")
 		if err != nil || again != first || mapStore.Get(key).Fingerprint != stored {
-			t.Errorf("the downstream key changed with the rules: %v %v, %v", first, again, err)
+			t.Errorf("new fingerprint rules changed the downstream key: was %v, got %v, %v", first, again, err)
 		}
 
 		// In a rolling deploy, an old worker may also see a record written under the new rules. It cannot compare the

@@ -27,12 +27,12 @@ func TestResultsLeftOutAreLogged(t *testing.T) {
 		want string
 	}{
 		"too large, no blob store": {dedupe.Config{MaxResultBytes: 100}, incompressible(1000), "level=WARN"},
-		"not kept": {
+		"blob store panics": {
 			dedupe.Config{MaxResultBytes: 100, Results: newResultStorage(t, results.Config{Blobs: panicking{}})},
 			incompressible(1000), "level=ERROR",
 		},
 		"rejected by the store": {dedupe.Config{}, incompressible(1000), "level=WARN"},
-		"kept":                  {dedupe.Config{MaxResultBytes: 100}, "small", ""},
+		"small enough to store": {dedupe.Config{MaxResultBytes: 100}, "small", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -61,14 +61,14 @@ func TestBlobLivesAsLongAsItsRecord(t *testing.T) {
 			return dedupe.Result{Body: random(1000)}, errors.New("boom")
 		})
 	if b.Puts != 0 {
-		t.Error("the result of a failed handler was put")
+		t.Error("the result of a failed handler was written to the blob store")
 	}
 	raised := mapStore.Get(key)
 	raised.Downstream.VoidGeneration, raised.ExpiresAt = 1, time.Time{}
 	mapStore.Put(raised)
 	rec := completing(t, client, dedupe.Result{Body: random(1000)})
 	if expires := b.Expires[rec.Result.Blob]; !expires.IsZero() || !rec.ExpiresAt.IsZero() {
-		t.Errorf("the blob expires %v, the record %v; want never", expires, rec.ExpiresAt)
+		t.Errorf("the blob expires at %v and the record at %v; want neither to expire", expires, rec.ExpiresAt)
 	}
 }
 
@@ -98,7 +98,7 @@ func TestBlobsOfOwnerAndReconcilerDiffer(t *testing.T) {
 		})
 		if err != nil || rec.Result.Blob == "" ||
 			!bytes.Equal(replayedResult(t, other, rec).Body, resolution) || len(b.Data) != 2 {
-			t.Errorf("%v, stored %+v, %d blobs", err, rec.Result, len(b.Data))
+			t.Errorf("got error %v, result %+v and %d blobs; want a separate blob", err, rec.Result, len(b.Data))
 		}
 		ln.SetPersistentFault(noFault)
 		<-done

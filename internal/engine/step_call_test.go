@@ -53,7 +53,7 @@ func (h *callHarness) wantOneRecordedRequest() store.Record {
 		h.t.Fatalf("got %d requests and the state %v, want 1 and completed", len(h.sentOn), state)
 	}
 	if _, marked := h.sentOn[0].InterruptedStep(); !marked {
-		h.t.Fatal("the request left without a stored step record")
+		h.t.Fatal("the request was sent before its step was recorded")
 	}
 	return h.sentOn[0]
 }
@@ -88,12 +88,12 @@ func TestCallWithoutARequestLeavesNothingInDoubt(t *testing.T) {
 		"panic": func(h *callHarness) {
 			h.claim().Run(h.t.Context(), func(context.Context, *engine.Operation) (store.Result, error) { panic("no") })
 		},
-		"stop before the handler": func(h *callHarness) {
+		"canceled before the handler": func(h *callHarness) {
 			ctx, stop := context.WithCancel(h.t.Context())
 			stop()
 			h.claim().Run(ctx, h.pay)
 		},
-		"stop or lost message before the step": func(h *callHarness) {
+		"canceled before the step": func(h *callHarness) {
 			ctx, stop := context.WithCancel(h.t.Context())
 			h.claim().Run(ctx, func(ctx context.Context, op *engine.Operation) (store.Result, error) {
 				stop()
@@ -109,7 +109,7 @@ func TestCallWithoutARequestLeavesNothingInDoubt(t *testing.T) {
 			h.claim()
 			h.ApplyDelayedWrites()
 		},
-		"response after a rival has found the lease expired": func(h *callHarness) {
+		"response arrives after another worker finds the lease expired": func(h *callHarness) {
 			op := h.claim()
 			time.Sleep(2 * time.Minute)
 			h.claim()

@@ -66,7 +66,7 @@ func TestOverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
 		}
 		// A reconciler must not mistake the first run's payment for the second run's.
 		if got := s.Record.DownstreamKeys("pay"); !slices.Equal(got, []string{second}) {
-			t.Errorf("%s: a reconciler would ask for %q, want only %q", name, got, second)
+			t.Errorf("%s: a reconciler would look up %q, want only %q", name, got, second)
 		}
 	}
 }
@@ -80,11 +80,11 @@ func TestRetryWithNewKey(t *testing.T) {
 		steps    string
 		keys     int
 	}{
-		"each rejection":            {[]error{stored, stored}, "pay", 3},
-		"not asked for":             {[]error{dedupe.NotCommitted(no)}, "pay", 1},
-		"after an attempt in doubt": {[]error{no, stored}, "pay", 1},
-		"after another step":        {[]error{stored}, "reserve pay", 2},
-		"joined with a timeout":     {[]error{errors.Join(stored, context.DeadlineExceeded)}, "pay", 1},
+		"requested on each rejection": {[]error{stored, stored}, "pay", 3},
+		"not requested":               {[]error{dedupe.NotCommitted(no)}, "pay", 1},
+		"after an attempt in doubt":   {[]error{no, stored}, "pay", 1},
+		"after another step":          {[]error{stored}, "reserve pay", 2},
+		"joined with a timeout":       {[]error{errors.Join(stored, context.DeadlineExceeded)}, "pay", 1},
 	} {
 		client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), dedupe.Config{})
 		keys := map[string]bool{}

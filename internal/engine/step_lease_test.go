@@ -149,7 +149,7 @@ func TestStepSendsRequestsOnlyDuringItsLease(t *testing.T) {
 			})
 			b.wantPayments(t, 0)
 			if r.Record.Terminal() || !errors.Is(r.HandlerErr, dedupe.ErrLeaseExpired) {
-				t.Errorf("got %s and %v, want an open operation and ErrLeaseExpired", r.State, r.HandlerErr)
+				t.Errorf("got %s and %v, want a non-terminal state and ErrLeaseExpired", r.State, r.HandlerErr)
 			}
 			stepWithoutHeartbeat(t.Context(), t, recovery, b.pay)
 			b.wantPayments(t, 1)
@@ -160,15 +160,15 @@ func TestStepSendsRequestsOnlyDuringItsLease(t *testing.T) {
 func TestNoRequestLeavesAfterTheLeaseHoweverItIsMade(t *testing.T) {
 	t.Parallel()
 	for name, effect := range map[string]func(context.Context, *testing.T, *pipeBank) error{
-		"the client drops the cancellation": func(ctx context.Context, _ *testing.T, b *pipeBank) error {
+		"the client ignores cancellation": func(ctx context.Context, _ *testing.T, b *pipeBank) error {
 			sleepPastLease()
 			return b.pay(context.WithoutCancel(ctx))
 		},
-		"the lease ends while it connects": func(ctx context.Context, _ *testing.T, b *pipeBank) error {
+		"the lease expires while connecting": func(ctx context.Context, _ *testing.T, b *pipeBank) error {
 			slow := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sleepPastLease() }}
 			return b.pay(httptrace.WithClientTrace(ctx, slow))
 		},
-		"the step drops the error": func(ctx context.Context, _ *testing.T, b *pipeBank) error {
+		"the step ignores the error": func(ctx context.Context, _ *testing.T, b *pipeBank) error {
 			sleepPastLease()
 			_ = b.pay(ctx)
 			return nil
@@ -183,7 +183,7 @@ func TestNoRequestLeavesAfterTheLeaseHoweverItIsMade(t *testing.T) {
 				func(ctx context.Context) error { return effect(ctx, t, b) })
 			b.wantPayments(t, 0)
 			if r.Record.Terminal() {
-				t.Errorf("got %s, want an open operation", r.State)
+				t.Errorf("got %s, want a non-terminal state", r.State)
 			}
 		})
 	}

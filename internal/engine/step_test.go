@@ -55,14 +55,14 @@ func TestStartStepIsTheSameStepAgain(t *testing.T) {
 func TestStartStepNeedsTheLease(t *testing.T) {
 	t.Parallel()
 	for name, cut := range map[string]func(ln *faultyStore){
-		"lease over before the call": func(ln *faultyStore) {
+		"lease expires before the call": func(ln *faultyStore) {
 			ln.SetPersistentFault(loseRequest)
 			time.Sleep(56 * time.Second)
 			ln.SetPersistentFault(noFault)
 			ln.NextDelay = 56 * time.Second
 		},
-		"response after the lease": func(ln *faultyStore) { ln.NextDelay = 56 * time.Second },
-		"repeated after the lease": func(ln *faultyStore) {
+		"response after lease expiry": func(ln *faultyStore) { ln.NextDelay = 56 * time.Second },
+		"retry after lease expiry": func(ln *faultyStore) {
 			ln.FailNext(loseResponse)
 			ln.NextDelay = 56 * time.Second
 		},
@@ -119,14 +119,14 @@ func TestStepThatWasNotStarted(t *testing.T) {
 		end, err error
 		want     store.State
 	}{
-		"then an error":           {"", nil, boom, store.StateRetryable},
-		"then Permanent":          {"", nil, dedupe.Permanent(boom), store.StateFailed},
-		"again, in doubt":         {"charge", boom, errNotNow, store.StateUnknown},
-		"again, not started":      {"charge", errNotNow, boom, store.StateRetryable},
-		"again, completed":        {"charge", nil, nil, store.StateCompleted},
-		"another one in doubt":    {"mail", boom, errNotNow, store.StateUnknown},
-		"another one not started": {"mail", errNotNow, boom, store.StateRetryable},
-		"another one declined":    {"mail", dedupe.Permanent(boom), dedupe.Permanent(boom), store.StateFailed},
+		"then an error":         {"", nil, boom, store.StateRetryable},
+		"then Permanent":        {"", nil, dedupe.Permanent(boom), store.StateFailed},
+		"retry in doubt":        {"charge", boom, errNotNow, store.StateUnknown},
+		"retry not started":     {"charge", errNotNow, boom, store.StateRetryable},
+		"retry completed":       {"charge", nil, nil, store.StateCompleted},
+		"next step in doubt":    {"mail", boom, errNotNow, store.StateUnknown},
+		"next step not started": {"mail", errNotNow, boom, store.StateRetryable},
+		"next step declined":    {"mail", dedupe.Permanent(boom), dedupe.Permanent(boom), store.StateFailed},
 	} {
 		for _, wait := range []time.Duration{0, time.Minute} { // A minute is long enough for lease renewals.
 			bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
@@ -211,7 +211,7 @@ func TestFailedStartStepClosesOnlyAStepRecordThatItAdded(t *testing.T) {
 				})
 				rec := ln.Get(key)
 				if rec.State != store.StateRetryable || rec.MayHaveUnrecordedEffect() || rec.Partial() != earlier {
-					t.Errorf("an earlier step: %t: got %v with %v, want retryable", earlier, rec.State, rec.Steps)
+					t.Errorf("earlier step=%t: got %v with steps %v, want retryable", earlier, rec.State, rec.Steps)
 				}
 			})
 		}
@@ -229,7 +229,7 @@ func TestStepOutlastsAnUnavailableStoreAndStartsWithAFreshLease(t *testing.T) {
 				t.Fatal(err)
 			}
 			if left := time.Until(ln.Get(key).Lease.LockedUntil); left < 59*time.Second {
-				t.Errorf("got %v of the lease for the effect, want a minute", left)
+				t.Errorf("the step started with %v left on its lease, want a minute", left)
 			}
 		})
 	}

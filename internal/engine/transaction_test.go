@@ -152,14 +152,14 @@ func withAccountDB(t *testing.T, f func(t *testing.T, b *accountDB, client *dedu
 func TestTxCommitsOnce(t *testing.T) {
 	t.Parallel()
 	for name, faults := range map[string][]fault{
-		"no fault":           nil,
-		"response lost":      {loseResponse},
-		"lost three times":   {loseResponse, loseResponse, loseResponse},
-		"never arrives":      {loseRequest},
-		"never, then lost":   {loseRequest, loseResponse},
-		"arrives much later": {delayed},
-		"all of it":          {delayed, loseRequest, loseResponse, loseRequest},
-		"for longer than the lease": {
+		"no fault":                         nil,
+		"response lost":                    {loseResponse},
+		"response lost three times":        {loseResponse, loseResponse, loseResponse},
+		"request lost":                     {loseRequest},
+		"request lost, then response lost": {loseRequest, loseResponse},
+		"request delayed":                  {delayed},
+		"mixed faults":                     {delayed, loseRequest, loseResponse, loseRequest},
+		"requests lost repeatedly": {
 			loseRequest, loseRequest, loseRequest, loseRequest, loseRequest,
 			loseRequest, loseRequest, loseRequest, loseRequest,
 		},
@@ -175,10 +175,10 @@ func TestTxCommitsOnce(t *testing.T) {
 					t.Errorf("got %v, %v, want completed", s.State, s.Err)
 				}
 				if b.balance("cash") != 1 || b.balance("fees") != 1 {
-					t.Errorf("booked %d and %d times, want once each", b.balance("cash"), b.balance("fees"))
+					t.Errorf("got balances %d and %d, want 1 each", b.balance("cash"), b.balance("fees"))
 				}
 				if again := claim(t, client, bodyA); again.Outcome != outcome.Skipped {
-					t.Errorf("a duplicate gets %v, want a replay", again.Outcome)
+					t.Errorf("got %v for a duplicate, want a replay", again.Outcome)
 				}
 			})
 		})
@@ -222,7 +222,7 @@ func TestTxAfterATakeover(t *testing.T) {
 		}
 		first := dedupetest.RunHandler(t.Context(), late, posting("cash"))
 		if first.State == store.StateCompleted || b.balance("cash") != 1 {
-			t.Errorf("the late worker: %v, booked %d times", first.State, b.balance("cash"))
+			t.Errorf("late worker: got %v and balance %d, want no second commit", first.State, b.balance("cash"))
 		}
 	})
 }
@@ -280,11 +280,11 @@ func TestTxNeedsAStoreThatCan(t *testing.T) {
 	}
 	if err := try(newClient(t, newMapStore(), dedupe.AtLeastOnce(), byTransaction)); !errors.Is(err,
 		dedupe.ErrMisconfigured) {
-		t.Errorf("got %v, want that the store cannot", err)
+		t.Errorf("got %v, want ErrMisconfigured for a store without transactions", err)
 	}
 	eng := dedupetest.EngineOf(newClient(t, newAccountDB(), dedupe.AtLeastOnce(), byTransaction))
 	if _, err := eng.WithRecovery(engine.RecoveryPolicyOf(dedupe.AtMostOnce())); err == nil {
-		t.Error("Transactional under AtMostOnce is accepted")
+		t.Error("Transactional with AtMostOnce was accepted, want an error")
 	}
 }
 
@@ -297,16 +297,16 @@ func TestTxRejected(t *testing.T) {
 		rec := b.Get(key)
 		if s.State != store.StateRetryable || s.Event != "release" ||
 			!errors.Is(s.HandlerErr, store.ErrRejected) || rec.MayHaveUnrecordedEffect() {
-			t.Fatalf("got %v by %s, %v, doubtful %v; want retryable and not in doubt",
+			t.Fatalf("got %v after event %s, %v, in doubt: %v; want retryable and not in doubt",
 				s.State, s.Event, s.HandlerErr, rec.MayHaveUnrecordedEffect())
 		}
 		if b.balance("cash") != 0 || b.commits != 1 {
-			t.Fatalf("half of the transaction was written, or it was tried in vain: %d times", b.commits)
+			t.Fatalf("the rejected transaction was partially applied or retried (%d commit attempts)", b.commits)
 		}
 		b.closed["fees"] = false
 		s = dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation, posting("cash", "fees"))
 		if s.State != store.StateCompleted || b.balance("cash") != 1 {
-			t.Errorf("got %v, booked %d times, want completed and once", s.State, b.balance("cash"))
+			t.Errorf("got %v and balance %d, want completed and 1", s.State, b.balance("cash"))
 		}
 	})
 }
@@ -323,7 +323,7 @@ func TestTxRejectedPermanently(t *testing.T) {
 				return posting("cash")(ctx, op)
 			})
 		if s.State != store.StateFailed || s.Event != "fail" || b.Get(key).State != store.StateFailed {
-			t.Errorf("got %v by %s, want failed", s.State, s.Event)
+			t.Errorf("got %v after event %s, want failed", s.State, s.Event)
 		}
 	})
 }
@@ -370,10 +370,10 @@ func TestTxLandsAfterARejection(t *testing.T) {
 		b.FailNext(delayed)
 		s := dedupetest.RunHandler(t.Context(), op, posting("cash"))
 		if s.State != store.StateCompleted || s.HandlerErr != nil || s.Event != "complete" {
-			t.Errorf("got %v by %s, %v; want completed", s.State, s.Event, s.HandlerErr)
+			t.Errorf("got %v after event %s, %v; want completed", s.State, s.Event, s.HandlerErr)
 		}
 		if b.balance("cash") != 1 || b.Get(key).State != store.StateCompleted {
-			t.Errorf("booked %d times, record %v; want once and completed", b.balance("cash"), b.Get(key).State)
+			t.Errorf("got balance %d and state %v, want 1 and completed", b.balance("cash"), b.Get(key).State)
 		}
 	})
 }
@@ -391,7 +391,7 @@ func TestTxWaitsForTheConfiguration(t *testing.T) {
 		b.misconfig = nil
 		b.mu.Unlock()
 		if s := <-done; s.State != store.StateCompleted || b.balance("cash") != 1 {
-			t.Errorf("got %v, %v, booked %d times; want completed once the table is there",
+			t.Errorf("got %v, %v, balance %d; want completed once the table exists",
 				s.State, s.Err, b.balance("cash"))
 		}
 	})
@@ -410,13 +410,13 @@ func TestTxWhoseConfigurationNeverComes(t *testing.T) {
 			engine.FinishOptions{OnWriteError: func(err error) { observed = append(observed, err) }})
 		if s.State != store.StateRetryable || !errors.Is(s.HandlerErr, store.ErrRejected) ||
 			!errors.Is(s.HandlerErr, dedupe.ErrMisconfigured) || s.Record.MayHaveUnrecordedEffect() {
-			t.Errorf("got %v by %s, %v; want retryable, with the reason", s.State, s.Event, s.HandlerErr)
+			t.Errorf("got %v after event %s, %v; want retryable with ErrMisconfigured", s.State, s.Event, s.HandlerErr)
 		}
 		if took := time.Since(began); took < time.Minute || took > 2*time.Minute {
-			t.Errorf("given up after %v, want a lease", took)
+			t.Errorf("gave up after %v, want about one lease duration", took)
 		}
 		if n := len(observed); n < 2 || !errors.Is(observed[0], dedupe.ErrMisconfigured) || observed[n-1] != nil {
-			t.Errorf("told %v, want the reason, and nil in the end", observed)
+			t.Errorf("OnWriteError received %v, want ErrMisconfigured first and nil last", observed)
 		}
 	})
 }
@@ -438,7 +438,7 @@ func TestTxIsNotRejectedByAnOutage(t *testing.T) {
 		})
 		s := dedupetest.RunHandler(t.Context(), op, posting("cash"))
 		if s.State != store.StateCompleted || b.balance("cash") != 1 {
-			t.Errorf("got %v, %v, booked %d times, want completed after the outage", s.State, s.Err, b.balance("cash"))
+			t.Errorf("got %v, %v, balance %d; want completed after the outage", s.State, s.Err, b.balance("cash"))
 		}
 	})
 }
@@ -495,7 +495,7 @@ func TestEveryEndOfARunDiscardsTheTransactionOnce(t *testing.T) {
 				t.Errorf("%s: got the calls %q, want %q", name, tx.calls, c.want)
 			}
 			if op.CompleteInTx(tx.join) == nil {
-				t.Errorf("%s: a transaction joined after the run, so nobody would end it", name)
+				t.Errorf("%s: CompleteInTx succeeded after the run, which would leak the transaction", name)
 			}
 		})
 	}

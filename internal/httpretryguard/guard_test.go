@@ -65,10 +65,10 @@ func TestHostDecidesWhetherASecondRequestLeaves(t *testing.T) {
 	} {
 		ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 		if !send(ctx, c.first) {
-			t.Errorf("%q: the first request was stopped", c.first)
+			t.Errorf("%q: the first request was blocked", c.first)
 		}
 		if left := send(ctx, c.second); left != c.leaves || guard.Counts().Blocked == c.leaves {
-			t.Errorf("%q after %q: got left %t and %+v, want left %t",
+			t.Errorf("%q after %q: got sent=%t and %+v, want sent=%t",
 				c.second, c.first, left, guard.Counts(), c.leaves)
 		}
 	}
@@ -82,7 +82,7 @@ func TestContextEndsBeforeASecondRequestGetsItsConnection(t *testing.T) {
 	httptrace.ContextClientTrace(ctx).GetConn("bank.test:443")
 	if cause := context.Cause(ctx); !errors.Is(cause, httpretryguard.ErrBlocked) ||
 		!errors.Is(cause, context.Canceled) {
-		t.Errorf("got the cause %v, want ErrBlocked, which is a cancellation", cause)
+		t.Errorf("got cause %v, want it to match both ErrBlocked and context.Canceled", cause)
 	}
 	if first.closed {
 		t.Error("the first request's connection was closed")
@@ -114,13 +114,13 @@ func TestEndedTapCountsNothingAndClosesNothing(t *testing.T) {
 		waiting := connect(ctx, "proxy.test:3128")
 		counts := guard.End()
 		if ctx.Err() == nil {
-			t.Errorf("guarded %t: the context has not ended", blockRetries)
+			t.Errorf("blockRetries=%t: End did not cancel the context", blockRetries)
 		}
 		writeHeader(ctx, "bank.test")
 		later := connect(ctx, "bank.test:443")
 		writeHeader(ctx, "bank.test")
 		if waiting.closed || later.closed || guard.End() != counts {
-			t.Errorf("guarded %t: got closed %t and %t, and %+v; want open connections and %+v",
+			t.Errorf("blockRetries=%t: got closed %t and %t, counts %+v; want open connections and %+v",
 				blockRetries, waiting.closed, later.closed, guard.End(), counts)
 		}
 	}
@@ -134,11 +134,11 @@ func TestHeaderThatMayLeaveClosesNothing(t *testing.T) {
 	send(ctx, "bank.test")
 	shared := connect(ctx, "bank.test:443")
 	if !send(ctx, "audit.test") || shared.closed {
-		t.Error("a request to another host has closed a connection during the step")
+		t.Error("a request to another host closed a connection during the step")
 	}
 	guard.End()
 	if !send(ctx, "audit.test") || shared.closed {
-		t.Error("a request to another host has closed a connection after the step")
+		t.Error("a request to another host closed a connection after the step")
 	}
 }
 
@@ -150,7 +150,7 @@ func TestEachResponseMayHaveAHundredInterimStatuses(t *testing.T) {
 		trace.GotFirstResponseByte()
 		for n := 1; n <= 101; n++ {
 			if err := trace.Got1xxResponse(103, nil); (err != nil) != (n > 100) {
-				t.Fatalf("%s: got %v for status number %d", when, err, n)
+				t.Fatalf("%s: got %v for 1xx response number %d", when, err, n)
 			}
 		}
 		guard.End()
@@ -184,7 +184,7 @@ func TestInnerStepsStatusDoesNotCountForTheOuterStepsRequest(t *testing.T) {
 	_, inner := httpretryguard.WithGuard(ctx, &lease{}, true)
 	inner.GotFinalStatus()
 	if outer.End().InDoubtReason() == "" {
-		t.Error("got no doubt, want one")
+		t.Error("InDoubtReason is empty, want the outer step to be in doubt")
 	}
 }
 
@@ -194,10 +194,10 @@ func TestLeaseOfAnEndedStepBlocksNothing(t *testing.T) {
 	outerCtx, outer := httpretryguard.WithGuard(t.Context(), &lease{errors.New("expired")}, false)
 	innerCtx, _ := httpretryguard.WithGuard(context.WithoutCancel(outerCtx), &lease{}, false)
 	if send(outerCtx, "bank.test") || send(innerCtx, "bank.test") {
-		t.Error("a request has left a running step after its lease")
+		t.Error("a running step sent a request after its lease expired")
 	}
 	outer.End()
 	if !send(outerCtx, "bank.test") || !send(innerCtx, "bank.test") {
-		t.Error("a request was stopped after the step had ended")
+		t.Error("a request was blocked after the step had ended")
 	}
 }

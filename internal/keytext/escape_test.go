@@ -64,10 +64,10 @@ func FuzzDifferentIDsStayDifferentAndValid(f *testing.F) {
 		for _, encode := range []func(string) string{keytext.Key, keytext.Tenant} {
 			one, other := encode(a), encode(b)
 			if again := encode(one); again != one {
-				t.Errorf("%q became %q at the next hop", one, again)
+				t.Errorf("encoding is not idempotent: %q became %q", one, again)
 			}
 			if same := a == b || a == other || b == one; (one == other) != same {
-				t.Errorf("%q and %q are not told apart", a, b)
+				t.Errorf("%q and %q have the same encoding", a, b)
 			}
 		}
 	})
@@ -83,7 +83,7 @@ func FuzzDifferentFieldsStayDifferent(f *testing.F) {
 			return
 		}
 		if (one == keyOfFields(t, c, d)) != (a == c && b == d) {
-			t.Errorf("%q, %q and %q, %q are not told apart", a, b, c, d)
+			t.Errorf("fields (%q, %q) and (%q, %q) produce the same key", a, b, c, d)
 		}
 	})
 }

@@ -62,7 +62,7 @@ func TestNoLogLineNamesAKeyByHand(t *testing.T) {
 		text, err := fs.ReadFile(root, path)
 		for i, line := range strings.Split(string(text), "\n") {
 			if isColumn := strings.Contains(line, "{Name: "); byHand.MatchString(line) && !isColumn {
-				t.Errorf("%s:%d: name the key with a KeyAttr method, or with keytext.LogAttr", path, i+1)
+				t.Errorf("%s:%d: log the key with a KeyAttr method or keytext.LogAttr", path, i+1)
 			}
 		}
 		return err

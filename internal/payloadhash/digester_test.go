@@ -46,7 +46,7 @@ func TestEveryFieldCounts(t *testing.T) {
 			t.Fatal(err)
 		}
 		if other, ok := seen[got]; ok {
-			t.Errorf("requests %d and %d: got one digest, want two", other, i)
+			t.Errorf("requests %d and %d have the same digest", other, i)
 		}
 		seen[got] = i
 	}
@@ -93,14 +93,14 @@ func TestChangedRulesChangeTheScheme(t *testing.T) {
 	for i, cfg := range configs {
 		scheme := newDigester(t, cfg).Scheme()
 		if other, ok := seen[scheme]; ok {
-			t.Errorf("configs %d and %d: got one scheme %q, want two", other, i, scheme)
+			t.Errorf("configs %d and %d have the same scheme %q", other, i, scheme)
 		}
 		seen[scheme] = i
 	}
 	a := newDigester(t, fingerprint.Config{Volatile: []string{"/a", "/b"}})
 	b := newDigester(t, fingerprint.Config{Volatile: []string{"/b", "/a", "/b"}})
 	if a.Scheme() != b.Scheme() {
-		t.Errorf("the same rules in another order: got schemes %q and %q, want one", a.Scheme(), b.Scheme())
+		t.Errorf("reordering the rules changed the scheme from %q to %q", a.Scheme(), b.Scheme())
 	}
 }
 
@@ -188,7 +188,7 @@ func TestNew_JoinsProblems(t *testing.T) {
 		}
 	}
 	if strings.Contains(err.Error(), "short") {
-		t.Errorf("the error shows a secret: %v", err)
+		t.Errorf("the error leaks a secret: %v", err)
 	}
 }
 
@@ -232,7 +232,7 @@ func TestNothingSecretIsShown(t *testing.T) {
 			if strings.Contains(shown, "TOPSECRET") || strings.Contains(shown, "84, 79, 80") ||
 				strings.Contains(shown, "84 79 80") ||
 				strings.Contains(shown, "0x54, 0x4f") {
-				t.Errorf("%s of %T shows the secret: %s", verb, v, shown)
+				t.Errorf("using %s to format %T leaks the secret: %s", verb, v, shown)
 			}
 		}
 	}
@@ -242,7 +242,7 @@ func TestNothingSecretIsShown(t *testing.T) {
 		for _, broken := range []string{body[:i], body[:i] + "\x00" + body[i:], body[:i] + "PAYLOAD" + body[i:]} {
 			_, err := d.Digest(request(broken))
 			if err != nil && (strings.Contains(err.Error(), "PAYLOAD") || strings.Contains(err.Error(), "12345678")) {
-				t.Errorf("the error shows the body: %v", err)
+				t.Errorf("the error leaks the body: %v", err)
 			}
 		}
 	}
@@ -310,7 +310,7 @@ func readVectors(tb testing.TB) (accepted, rejected []vector) {
 		tb.Fatal(err)
 	}
 	if len(file.Vectors) < 50 || len(file.Refused) < 50 {
-		tb.Fatalf("got %d vectors and %d rejected ones, want 50 of each", len(file.Vectors), len(file.Refused))
+		tb.Fatalf("got %d accepted and %d rejected vectors, want >= 50 of each", len(file.Vectors), len(file.Refused))
 	}
 	return file.Vectors, file.Refused
 }
@@ -442,7 +442,7 @@ func wantEqual(t *testing.T, d *payloadhash.Digester, bodies ...string) {
 	t.Helper()
 	for _, body := range bodies[1:] {
 		if got, want := digest(t, d, body), digest(t, d, bodies[0]); got != want {
-			t.Errorf("%q and %q: got different digests, want one", bodies[0], body)
+			t.Errorf("%q and %q have different digests, want the same", bodies[0], body)
 		}
 	}
 }
@@ -453,7 +453,7 @@ func wantDistinct(t *testing.T, d *payloadhash.Digester, bodies ...string) {
 	for _, body := range bodies {
 		sum := digest(t, d, body)
 		if other, ok := seen[sum]; ok {
-			t.Errorf("%q and %q: got one digest, want two", other, body)
+			t.Errorf("%q and %q have the same digest, want different ones", other, body)
 		}
 		seen[sum] = body
 	}
@@ -466,7 +466,7 @@ func wantRejected(t *testing.T, d *payloadhash.Digester, bodies ...string) {
 			got, err := d.Digest(request(body))
 			var typed *payloadhash.MalformedBodyError
 			if got != "" || !errors.As(err, &typed) || !errors.Is(err, fingerprint.ErrMalformed) {
-				t.Errorf("Digest(%q) = %q, %v; want an *Error", body, got, err)
+				t.Errorf("Digest(%q) = %q, %v; want a *MalformedBodyError", body, got, err)
 			}
 		}
 	}

@@ -35,7 +35,7 @@ func agree(t *testing.T, d *payloadhash.Digester, body []byte) {
 	got, err := d.Canonical(body)
 	want, wantErr := oracle([]byte(before), fuzzDepth)
 	if (err == nil) != (wantErr == nil) || string(got) != want {
-		t.Fatalf("Canonical(%q) = %q, %v; the oracle says %q, %v", body, got, err, want, wantErr)
+		t.Fatalf("Canonical(%q) = %q, %v; the oracle returned %q, %v", body, got, err, want, wantErr)
 	}
 	if string(body) != before {
 		t.Fatalf("Canonical changed its input %q to %q", before, body)
@@ -43,7 +43,7 @@ func agree(t *testing.T, d *payloadhash.Digester, body []byte) {
 	var typed *payloadhash.MalformedBodyError
 	if err != nil {
 		if !errors.As(err, &typed) || typed.Offset < -1 || typed.Offset > len(body) {
-			t.Fatalf("Canonical(%q): got error %#v, want an *Error with an offset inside", body, err)
+			t.Fatalf("Canonical(%q): got error %#v, want a *MalformedBodyError with a valid offset", body, err)
 		}
 		return
 	}
@@ -77,7 +77,7 @@ func agreePointers(t *testing.T, body []byte, selected string, volatile ...strin
 	got, err := d.Canonical(body)
 	want, wantErr := oracleCut(body, selected, volatile...)
 	if (err == nil) != (wantErr == nil) || string(got) != want {
-		t.Fatalf("Canonical(%q) without %q in %q = %q, %v; the oracle says %q, %v",
+		t.Fatalf("Canonical(%q) with Volatile %q and Select %q = %q, %v; the oracle returned %q, %v",
 			body, volatile, selected, got, err, want, wantErr)
 	}
 }
@@ -178,7 +178,7 @@ func FuzzDigest(f *testing.F) {
 		got, err := d.Digest(payloadhash.Request{Tenant: t1, Operation: o1, Method: m1, Path: p1, Body: b1})
 		other, otherErr := d.Digest(payloadhash.Request{Tenant: t2, Operation: o2, Method: m2, Path: p2, Body: b2})
 		if err != nil || otherErr != nil || (got == other) != same {
-			t.Fatalf("got %s, %v and %s, %v, want the same: %v", got, err, other, otherErr, same)
+			t.Fatalf("got %s, %v and %s, %v; want equal=%v", got, err, other, otherErr, same)
 		}
 	})
 }

@@ -192,7 +192,7 @@ func oracleCut(body []byte, selected string, volatile ...string) (string, error)
 	for _, token := range oracleTokens(selected) {
 		inner, ok := oracleChildren(tree)[token]
 		if !ok || oracleAlike(oracleChildren(tree), oracleChildren(tree)) {
-			return "", errors.New("nothing selected, or not clearly")
+			return "", errors.New("selected member is missing or ambiguous")
 		}
 		tree, pointers = inner, oracleBelow(pointers, token)
 	}

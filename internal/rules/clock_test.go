@@ -28,7 +28,7 @@ func TestEachTimeIsWrittenByTheClockThatMakesItSafe(t *testing.T) {
 		"FirstAttemptAt":           {claimed.Retry.FirstAttemptAt, earlier},
 		"a step's StartedAt":       {started.Steps[0].StartedAt, earlier},
 		"KeyExpiresAt":             {started.Downstream.KeyExpiresAt, earlier.Add(time.Minute)},
-		"joining the list":         {unknown.Attention.At, earlier},
+		"Attention.At":             {unknown.Attention.At, earlier},
 		"a claim's LockedUntil":    {claimed.Lease.LockedUntil, later.Add(lease)},
 		"a step's LockedUntil":     {started.Lease.LockedUntil, later.Add(lease)},
 		"a claim's HeartbeatAt":    {claimed.Lease.HeartbeatAt, later},

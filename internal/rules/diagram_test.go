@@ -33,12 +33,12 @@ func TestDiagramAndRareTransitionsAreExactlyTheRealOnes(t *testing.T) {
 	documented, actual := documentedTransitions(t), actualTransitions()
 	for transition, example := range actual {
 		if !documented[transition] {
-			t.Errorf("neither docs/how-it-works.md nor rareTransitions has %s, as in %q", transition, example)
+			t.Errorf("%s is missing from docs/how-it-works.md and rareTransitions; example: %q", transition, example)
 		}
 	}
 	for transition := range documented {
 		if actual[transition] == "" {
-			t.Errorf("docs/how-it-works.md or rareTransitions has %s, but no event causes it", transition)
+			t.Errorf("docs/how-it-works.md or rareTransitions lists %s, but no event causes it", transition)
 		}
 	}
 }

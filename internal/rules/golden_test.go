@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-var rewrite = flag.Bool("rewrite", false, "rewrite what the stories print")
+var rewrite = flag.Bool("rewrite", false, "update the golden files of the story tests")
 
 // golden compares got with the golden file at path, or updates the file if -rewrite is set.
 func golden(t *testing.T, path, got string) {
@@ -21,10 +21,10 @@ func golden(t *testing.T, path, got string) {
 	}
 	want, err := os.ReadFile(path)
 	if err != nil {
-		t.Fatalf("%v; write it with -rewrite", err)
+		t.Fatalf("%v; create the file with -rewrite", err)
 	}
 	if got != string(want) {
-		t.Errorf("%s is not what the code does; look at the difference, then write it anew with -rewrite.\n%s",
+		t.Errorf("output does not match %s; review the difference, then update the file with -rewrite\n%s",
 			path, firstDifference(got, string(want)))
 	}
 }

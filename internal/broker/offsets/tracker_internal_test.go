@@ -48,7 +48,7 @@ func TestTrackerAgainstAModel(t *testing.T) {
 					open = append(open, offset)
 					m.advance()
 				case Skip:
-					t.Fatalf("seed %d: %d is skipped", seed, offset)
+					t.Fatalf("seed %d: new offset %d was skipped", seed, offset)
 				}
 			} else if len(open) > 0 {
 				i := rnd.IntN(len(open))
@@ -62,7 +62,7 @@ func TestTrackerAgainstAModel(t *testing.T) {
 				before := m.base
 				m.advance()
 				if moved := tr.MarkDone(offset); moved != (m.base > before) {
-					t.Fatalf("seed %d: done %d says moved %v, base %d after %d", seed, offset, moved, m.base, before)
+					t.Fatalf("seed %d: MarkDone(%d) = %v, but base is %d (was %d)", seed, offset, moved, m.base, before)
 				}
 			}
 			if base, _, _ := tr.CommitOffset(); base != m.base || tr.UnfinishedCount() != len(m.open) ||
@@ -95,10 +95,10 @@ func (m *model) wantRestored(t *testing.T, tr *Tracker, rnd *rand.Rand) {
 		for offset := m.base; offset < m.next; offset++ {
 			took := next.Add(offset, 1)
 			if m.open[offset] && took == Skip {
-				t.Fatalf("%s: %d is passed over, and was not done", what, offset)
+				t.Fatalf("%s: unfinished offset %d was skipped", what, offset)
 			}
 			if !m.open[offset] && took == Process && (what == "kept" || limit == 4096) {
-				t.Fatalf("%s: %d is run again, and was done", what, offset)
+				t.Fatalf("%s: finished offset %d was processed again", what, offset)
 			}
 		}
 	}
@@ -120,7 +120,7 @@ func handOver(t *testing.T, tr *Tracker, delays RecordDelays) *Tracker {
 	text := EncodeMetadata(tr, delays, topic, 4096)
 	m, due := DecodeMetadata(text, topic, tr.base)
 	if len(text) > 4096 || m == nil || len(delays) > 0 && len(due) == 0 {
-		t.Fatalf("got %d characters with %d delays, want a map and delays that fit", len(text), len(due))
+		t.Fatalf("got %d characters with %d delays, want done offsets and delays to fit", len(text), len(due))
 	}
 	return New(tr.base, m)
 }
@@ -137,7 +137,7 @@ func TestMapHoldsAThousandScatteredOpenRecordsOrADenseStretch(t *testing.T) {
 			}
 		}
 		if got := handOver(t, tr, nil).DoneAheadCount(); got != tr.DoneAheadCount() {
-			t.Errorf("seed %d, %d open: the map knows %d, want %d",
+			t.Errorf("seed %d, %d unfinished: restored %d done offsets, want %d",
 				seed, tr.UnfinishedCount(), got, tr.DoneAheadCount())
 		}
 	}
@@ -153,7 +153,7 @@ func TestCopiedRecordsAndLongRunsOutliveManyOwners(t *testing.T) {
 		for _, offset := range readAll(tr, reads) {
 			switch {
 			case owner > 0 && (forwarded(offset) || offset >= scattered):
-				t.Fatalf("owner %d takes %d again", owner, offset)
+				t.Fatalf("owner %d processed offset %d again", owner, offset)
 			case offset < scattered && offset%30 == 0:
 				delays = delays.Add(offset, time.Unix(offset, 0))
 			default:
@@ -162,7 +162,7 @@ func TestCopiedRecordsAndLongRunsOutliveManyOwners(t *testing.T) {
 		}
 		next := handOver(t, tr, delays)
 		if reads == end && next.DoneAheadCount() == tr.DoneAheadCount() {
-			t.Fatal("everything fits: the test tests nothing")
+			t.Fatal("all done offsets fit in the metadata, so the test does not exercise truncation")
 		}
 		tr = next
 	}
@@ -179,7 +179,7 @@ func TestMergeKeepsTheCopiedRecordsOfALaterLeader(t *testing.T) {
 	between.MarkForwarded(2)
 	back := New(0, MergeDoneOffsets(before.Snapshot(), between.Snapshot()))
 	if len(readAll(back, 2)) != 1 || back.Add(2, 2) != Skip {
-		t.Error("a finished record is taken again")
+		t.Error("a finished record was processed again")
 	}
 }
 
@@ -206,7 +206,7 @@ func TestAMapSaysNothingOfALaterEpoch(t *testing.T) {
 		next.Add(offset, 3)
 	}
 	if got := next.Add(15, 4); got != Process {
-		t.Errorf("got %v of another record at a known offset, want it taken", got)
+		t.Errorf("got %v for a new record at a reused offset, want Process", got)
 	}
 }
 
@@ -238,7 +238,7 @@ func TestAMapOutlivesAShortOwner(t *testing.T) {
 			if how != "kept" {
 				m, err := parseDoneOffsets(short.encodeDoneOffsets(topic, 4096, 0), topic, base)
 				if err != nil {
-					t.Fatalf("%d were read: %v", read, err)
+					t.Fatalf("after reading %d records: %v", read, err)
 				}
 				if how == "both" {
 					m = MergeDoneOffsets(New(base, nil).Snapshot(), m)
@@ -247,7 +247,7 @@ func TestAMapOutlivesAShortOwner(t *testing.T) {
 			}
 			for offset := base; offset < n; offset++ {
 				if got := next.Add(offset, 3); (got == Skip) != (offset%100 != 0) {
-					t.Fatalf("%s, %d were read: got %v of %d", how, read, got, offset)
+					t.Fatalf("%s, after reading %d records: got %v for offset %d", how, read, got, offset)
 				}
 			}
 		}
@@ -270,17 +270,17 @@ func TestForeignMetadataIsIgnored(t *testing.T) {
 	for name, try := range map[string]func() (*DoneOffsets, error){
 		"another topic":   func() (*DoneOffsets, error) { return parseDoneOffsets(text, other, 10) },
 		"another offset":  func() (*DoneOffsets, error) { return parseDoneOffsets(text, topic, 11) },
-		"a member's name": func() (*DoneOffsets, error) { return parseDoneOffsets("kgo-1234", topic, 10) },
+		"group member ID": func() (*DoneOffsets, error) { return parseDoneOffsets("kgo-1234", topic, 10) },
 		"none":            func() (*DoneOffsets, error) { return parseDoneOffsets("", topic, 10) },
-		"half of it":      func() (*DoneOffsets, error) { return parseDoneOffsets(text[:len(text)-3], topic, 10) },
-		"a changed letter": func() (*DoneOffsets, error) {
+		"truncated":       func() (*DoneOffsets, error) { return parseDoneOffsets(text[:len(text)-3], topic, 10) },
+		"corrupted character": func() (*DoneOffsets, error) {
 			return parseDoneOffsets(text[:len(versionPrefix)+9]+"x"+text[len(versionPrefix)+10:], topic, 10)
 		},
-		"the version alone": func() (*DoneOffsets, error) { return parseDoneOffsets(versionPrefix, topic, 10) },
-		"a negative offset": func() (*DoneOffsets, error) { return parseDoneOffsets(text, topic, -1) },
+		"version prefix only": func() (*DoneOffsets, error) { return parseDoneOffsets(versionPrefix, topic, 10) },
+		"a negative offset":   func() (*DoneOffsets, error) { return parseDoneOffsets(text, topic, -1) },
 	} {
 		if m, err := try(); err == nil {
-			t.Errorf("%s: got a map of %d, want none", name, m.done.countOffsets())
+			t.Errorf("%s: parsed %d done offsets, want an error", name, m.done.countOffsets())
 		}
 	}
 }
@@ -304,14 +304,14 @@ func TestMerge(t *testing.T) {
 		for offset := int64(10); offset < 200; offset++ {
 			done := offset < 12 || offset == 80 || offset == 100
 			if got := next.Add(offset, 1); (got == Skip) != done {
-				t.Errorf("%s: got %v of %d, done %v", name, got, offset, done)
+				t.Errorf("%s: got %v for offset %d, want skipped=%v", name, got, offset, done)
 			}
 		}
 	}
 	if MergeDoneOffsets(nil, a.Snapshot()).done.countOffsets() != 1 ||
 		MergeDoneOffsets(a.Snapshot(), nil).done.countOffsets() != 1 ||
 		MergeDoneOffsets(nil, nil) != nil {
-		t.Error("a map that says nothing takes something away")
+		t.Error("merging with nil changed the done offsets")
 	}
 }
 
@@ -338,7 +338,7 @@ func FuzzParse(f *testing.F) {
 		end := base - 1
 		for _, r := range m.done {
 			if r.from <= end || r.to <= r.from {
-				t.Fatalf("got the runs %v above %d, want them sorted and apart", m.done, base)
+				t.Fatalf("got ranges %v above %d, want them sorted and non-adjacent", m.done, base)
 			}
 			end = r.to
 		}

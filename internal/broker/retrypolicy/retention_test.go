@@ -19,18 +19,18 @@ func TestRetentionLimitsAWaitOfTwelveHours(t *testing.T) {
 	}{
 		"no retention":                     {0, minute, 99 * hour, 0, 12 * hour, false},
 		"a long retention":                 {96 * hour, minute, hour, 0, 12 * hour, false},
-		"until half":                       {20 * hour, minute, hour, 0, 9 * hour, false},
-		"never sooner than a plain loop":   {20 * hour, 3 * hour, 9 * hour, 0, 3 * hour, false},
+		"capped at the halfway point":      {20 * hour, minute, hour, 0, 9 * hour, false},
+		"at least one visibility timeout":  {20 * hour, 3 * hour, 9 * hour, 0, 3 * hour, false},
 		"the second half":                  {20 * hour, minute, 11 * hour, 0, minute, false},
-		"a last try":                       {20 * hour, 3 * hour, 17 * hour, 0, hour, false},
+		"time for a final attempt":         {20 * hour, 3 * hour, 17 * hour, 0, hour, false},
 		"failing in the last tenth":        {20 * hour, minute, 18 * hour, 0, minute, true},
 		"healthy in the last tenth":        {20 * hour, 3 * hour, 18 * hour, healthy, 90 * minute, false},
 		"healthy in the last 30 minutes":   {20 * hour, minute, 19*hour + 30*minute, healthy, minute, true},
-		"healthy before a short end":       {20 * minute, hour, 18 * minute, healthy, minute, false},
-		"a log, until half":                {6 * hour, 0, hour, 0, 2 * hour, false},
-		"a log, at half":                   {6 * hour, 0, 3 * hour, 0, 15 * minute, true},
-		"a log, backdated":                 {6 * hour, 0, 99 * hour, 99 * hour, 15 * minute, false},
-		"a log, only waiting for its turn": {6 * hour, 0, 99 * hour, healthy, 12 * hour, false},
+		"healthy, short retention period":  {20 * minute, hour, 18 * minute, healthy, minute, false},
+		"log, capped at the halfway point": {6 * hour, 0, hour, 0, 2 * hour, false},
+		"log, at the halfway point":        {6 * hour, 0, 3 * hour, 0, 15 * minute, true},
+		"log, backdated record":            {6 * hour, 0, 99 * hour, 99 * hour, 15 * minute, false},
+		"log, record has not failed":       {6 * hour, 0, 99 * hour, healthy, 12 * hour, false},
 	} {
 		r := retrypolicy.Retention{Start: start, Period: c.period, Visibility: c.visibility}
 		if c.failedAtAge != healthy {

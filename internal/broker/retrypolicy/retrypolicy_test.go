@@ -69,7 +69,7 @@ func TestLastFourWaitsAreStretched(t *testing.T) {
 		of(95, 100): second, of(500, 0): second, of(4, 5): 3 * hour,
 	} {
 		if got := budget.Stretch(delay, minute, retrypolicy.RandomJitter); got != delay {
-			t.Errorf("%+v: got %v, want the %v that was asked for", budget, got, delay)
+			t.Errorf("%+v: got %v, want the requested delay of %v", budget, got, delay)
 		}
 	}
 }
@@ -83,7 +83,7 @@ func TestReceivesOutlastAnOutage(t *testing.T) {
 			sum += of(used, limit).OutageDelay()
 		}
 		if sum < want {
-			t.Errorf("%d receives last %v, want %v", limit, sum, want)
+			t.Errorf("%d receives cover an outage of %v, want at least %v", limit, sum, want)
 		}
 	}
 }
