@@ -64,7 +64,7 @@ func TestForgedResultsAreNotReplayed(t *testing.T) {
 	}
 }
 
-// Kafka tells a nil body (a tombstone) from an empty one.
+// Kafka distinguishes a nil body (a tombstone) from an empty one.
 func TestNilBodiesSurviveSealing(t *testing.T) {
 	t.Parallel()
 	office, client := sealing(t)
@@ -124,7 +124,7 @@ func TestClientWithoutResultStorageHandsOutNothingEncoded(t *testing.T) {
 	}
 }
 
-// This ResultStorage's EncodeResult panics.
+// The ResultStorage in this test embeds a nil interface, so EncodeResult panics.
 func TestFaultyResultStorageStoresNothingInClear(t *testing.T) {
 	t.Parallel()
 	cfg := (&fakeSender{}).DedupeConfig()
@@ -136,7 +136,7 @@ func TestFaultyResultStorageStoresNothingInClear(t *testing.T) {
 	}
 }
 
-// These tests check the codec of ExampleCodec, because users copy it.
+// The following tests cover the codec from ExampleCodec, because users are likely to copy it.
 
 func mustCodec(t *testing.T, seal string, keys map[string][]byte) *aesCodec {
 	t.Helper()
@@ -185,14 +185,14 @@ func TestWhatWasSealedOpensForItsOwnKeyAlone(t *testing.T) {
 func TestWhatWasChangedDoesNotOpen(t *testing.T) {
 	t.Parallel()
 	same := newKey()
-	c := mustCodec(t, "a", map[string][]byte{"a": same, "b": same}) // Only the authenticated id tells them apart.
+	c := mustCodec(t, "a", map[string][]byte{"a": same, "b": same}) // Only the authenticated key ID differs.
 	sealed, err := c.Seal(t.Context(), place, []byte("plain"), []byte(place.ID))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range sealed {
 		changed := bytes.Clone(sealed)
-		changed[i] ^= 3 // of the id, it makes "b" of "a"
+		changed[i] ^= 3 // In the key ID, this turns "a" into "b".
 		if _, err := c.Open(t.Context(), place, changed, []byte(place.ID)); err == nil {
 			t.Errorf("byte %d was changed, and it opened", i)
 		}

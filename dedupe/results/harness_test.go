@@ -54,7 +54,7 @@ func replay(r store.ReplayMode) func(*dedupe.Operation) {
 	return func(op *dedupe.Operation) { results.Replay(op, r) }
 }
 
-// shelfFunc is a blob store of one function, and a codec.
+// shelfFunc is a fake blob store and codec whose Put and Seal methods call the function.
 type shelfFunc func(ctx context.Context) error
 
 func (shelfFunc) CheckAtStartup(context.Context) error { return nil }

@@ -22,7 +22,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Whatever is done to a body on its way, a duplicate gets back what was returned.
+// A duplicate receives exactly the body that the handler returned, even if it was compressed, encrypted, or stored as a
+// blob.
 func TestResultsComeBackAsTheyWere(t *testing.T) {
 	t.Parallel()
 	zeros := make([]byte, 5000)
@@ -69,8 +70,8 @@ func TestResultsComeBackAsTheyWere(t *testing.T) {
 	}
 }
 
-// No result makes a completion fail, whatever fails that keeps it: it is left out, with the reason, and never stored as
-// it must not be.
+// An operation completes even if its result cannot be stored. The record omits the body and gives the reason, rather
+// than holding an oversized or unencrypted body.
 func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("out of order")
@@ -117,7 +118,7 @@ func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
 	}
 }
 
-// A put whose response was lost is repeated under the same id; the lease is renewed meanwhile.
+// A Put whose response is lost is retried with the same blob ID. The lease continues to be renewed in the meantime.
 func TestBlobPutIsRepeated(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -154,9 +155,9 @@ func TestBlobIsKeptAsLongAsTheKeyTTLKeepsItsRecord(t *testing.T) {
 	})
 }
 
-// A large result may take a while, and credentials that are being replaced are rejected like ones that lack a
-// permission. Only a result that stays unkept for half a lease is left out; of a worker that stops, for half of
-// OutcomeTimeout: the record has the other half.
+// Uploading a large result can be slow, and errors during credential rotation look like missing permissions. Put is
+// therefore retried for half a lease before the body is omitted. During shutdown, the limit is half of OutcomeTimeout,
+// which leaves the other half for writing the record.
 func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -189,7 +190,7 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 				b.SetDown(c.err)
 				restored := time.AfterFunc(c.down, func() { b.SetDown(nil) })
 				defer restored.Stop()
-				// OutcomeTimeout as a consumer has it.
+				// Use the same OutcomeTimeout as a consumer.
 				client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), dedupetest.WithEngineTimeouts(dedupe.Config{
 					MaxResultBytes: 100, Results: newResultStorage(t, results.Config{Blobs: b}),
 				}, engine.Timeouts{OutcomeTimeout: 5 * time.Second}))
@@ -216,7 +217,7 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 	}
 }
 
-// A blob that is gone, or not what was written, is a replay without a body; one that cannot be read now is an error.
+// If a blob is missing or corrupt, the result is replayed without a body. If the blob store is down, the replay fails.
 func TestBlobTrouble(t *testing.T) {
 	t.Parallel()
 	b := newBlobs()
@@ -249,7 +250,7 @@ func TestBlobTrouble(t *testing.T) {
 	}
 }
 
-// What one codec sealed is opened by no other, and by none at all where none is set.
+// A sealed result cannot be replayed by a client that has a different codec or no codec.
 func TestSealedNeedsItsCodec(t *testing.T) {
 	t.Parallel()
 	reg := newMapStore()
@@ -285,8 +286,8 @@ func TestSealedNeedsItsCodec(t *testing.T) {
 	}
 }
 
-// A result says itself what its duplicates get, and when it stops being true; the operation is recognized as completed
-// all the same.
+// A result's replay mode and expiry determine what duplicates receive. In every case, the operation still counts as
+// completed.
 func TestReplayPolicies(t *testing.T) {
 	t.Parallel()
 	fresh := func(_ context.Context, key dedupe.Key) (dedupe.Result, error) {
@@ -295,7 +296,7 @@ func TestReplayPolicies(t *testing.T) {
 	for name, c := range map[string]struct {
 		set        func(*dedupe.Operation)
 		regenerate func(context.Context, dedupe.Key) (dedupe.Result, error)
-		at         map[time.Duration]string // what a duplicate gets then; in brackets: why nothing
+		at         map[time.Duration]string // expected body by elapsed time, or "(reason)" if it is omitted
 		stored     bool
 	}{
 		"as stored": {func(*dedupe.Operation) {}, nil, map[time.Duration]string{time.Hour: "url"}, true},
@@ -359,7 +360,7 @@ func TestReplayPolicies(t *testing.T) {
 	}
 }
 
-// An error in making it anew goes to whoever asked, and changes nothing.
+// An error from Regenerate is returned to the caller, and the operation stays completed.
 func TestRegenerateFails(t *testing.T) {
 	t.Parallel()
 	for name, f := range map[string]func(context.Context, dedupe.Key) (dedupe.Result, error){
@@ -377,7 +378,7 @@ func TestRegenerateFails(t *testing.T) {
 	}
 }
 
-// Codecs and blob stores that misbehave cost the result, never the completion, and leave no renewal behind.
+// If a codec or blob store misbehaves, the body is lost, but the operation still completes and lease renewal stops.
 func TestCompletionSurvivesWhatKeepsResults(t *testing.T) {
 	t.Parallel()
 	for name, f := range map[string]shelfFunc{
@@ -415,8 +416,8 @@ func TestCompletionSurvivesWhatKeepsResults(t *testing.T) {
 	}
 }
 
-// What hangs is bounded, since each holds a result in memory. Results that need neither codec nor blob store are kept
-// meanwhile, and all of them once it returns.
+// The number of hung calls is limited because each holds a result in memory. At the limit, results that need neither
+// the codec nor the blob store are still stored. Once the calls return, large results are stored again too.
 func TestWhatHangsIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -468,7 +469,8 @@ func TestWhatHangsIsBounded(t *testing.T) {
 	})
 }
 
-// So do a resolution's, within the time that the reconciler has for writing it.
+// If the blob store hangs while an unknown outcome is being resolved, the record is completed without a body before the
+// caller's deadline.
 func TestResolutionSurvivesWhatKeepsResults(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

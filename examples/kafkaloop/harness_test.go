@@ -20,14 +20,15 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// harness is an in-process Kafka with two partitions, and a mail provider, in fake time.
+// harness provides an in-process Kafka broker with a two-partition topic and a fake email provider. It runs on a fake
+// clock.
 type harness struct {
 	t       *testing.T
 	broker  *kfake.Cluster
 	options []kgo.Opt
 	client  *kgo.Client
 	dedupe  *dedupe.Client
-	// provider runs before an email counts as sent. Set it before a loop starts.
+	// provider is called for each email, which counts as sent if it returns nil. Set it before starting a loop.
 	provider func(email) error
 
 	mu   sync.Mutex
@@ -89,7 +90,7 @@ func (h *harness) mailer() *mailer {
 	return &mailer{dedupe: h.dedupe, send: h.send, log: slog.New(slog.DiscardHandler)}
 }
 
-// work runs one member of the group for d.
+// work runs one member of the consumer group for duration d.
 func (h *harness) work(d time.Duration) {
 	kafka, err := newKafkaClient(slices.Clone(h.options)...)
 	if err != nil {
@@ -137,7 +138,8 @@ func (h *harness) wantCommitted(partition int32, want int64) {
 	}
 }
 
-// wantDeadLetters counts the dead letters since its last call.
+// wantDeadLetters checks how many dead letters have arrived since the previous call, and that each has a value and a
+// reason.
 func (h *harness) wantDeadLetters(want int) {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(h.t.Context(), 10*time.Second)

@@ -15,7 +15,7 @@ import (
 
 var errDown = errors.New("the provider is down")
 
-// A crash loses the commits of the last seconds.
+// Dropping commits simulates a crash, which loses the last few seconds of offset commits.
 func TestDuplicatesAndLostCommitsSendNoSecondEmail(t *testing.T) {
 	onKafka(t, func(h *harness) {
 		var losing atomic.Bool
@@ -80,7 +80,7 @@ func TestRecordsThatCannotRunAreDeadLettered(t *testing.T) {
 		h.wantCommitted(0, 5)
 
 		h.provider = func(email) error { return nil }
-		h.produce(0, "fails", "bounces") // A redrive reruns only what has used up its attempts.
+		h.produce(0, "fails", "bounces") // After a redrive, only the email that exhausted its attempts is retried.
 		h.work(time.Minute)
 		h.wantSent("a", "fails")
 		h.wantDeadLetters(1)
@@ -123,7 +123,7 @@ func TestNewOwnerGoesOnSoonAfterTheLastOneHasSent(t *testing.T) {
 	})
 }
 
-// Members join and leave while emails are being sent.
+// Consumer group members join and leave while emails are being sent.
 func TestRebalancesKeepOrderAndSendEachEmailOnce(t *testing.T) {
 	onKafka(t, func(h *harness) {
 		h.provider = func(email) error {

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/consumertest"
 )
 
-// A fakeBank pays each time that it is asked.
+// A fakeBank pays every refund request, including duplicates.
 type fakeBank struct {
 	mu   sync.Mutex
 	keys []string

@@ -24,7 +24,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// An exporter counts metrics.
+// exporter is a metric.Exporter that counts the metrics it receives.
 type exporter struct {
 	metric.Exporter
 
@@ -50,7 +50,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// refundEvent receives a refund from a new queue, and spells it with AWS's own types.
+// refundEvent sends a refund to a new queue, receives it, and encodes it as a Lambda event using AWS's own types.
 func refundEvent(ctx context.Context) (*sqs.Source, []byte) {
 	client := awssqs.New(awssqs.Options{
 		Region: "us-east-1", HTTPClient: awstest.New().Client(), BaseEndpoint: aws.String("http://aws.invalid"),
@@ -83,7 +83,7 @@ func TestAnInvocationByAWSsRuntimeExportsItsTelemetry(t *testing.T) {
 
 	handler := onlambda.SQS(tel.InstrumentConsumer(cfg), meters.ForceFlush, traces.ForceFlush)
 	response, err := lambda.NewHandler(handler).Invoke(t.Context(), event)
-	if err != nil || string(response) != "null" { // With ReportBatchItemFailures, null means that nothing has failed.
+	if err != nil || string(response) != "null" { // With ReportBatchItemFailures, null means that no message failed.
 		t.Errorf("got %s and %v, want null", response, err)
 	}
 	if n := len(spans.GetSpans()); n != 1 || exported.metrics == 0 {

@@ -36,7 +36,7 @@ var metricsFile = flag.String("metrics", "", "save the worker's metrics in this 
 func TestWorker(t *testing.T) {
 	slog.SetDefault(slog.New(slog.NewTextHandler(t.Output(), nil)))
 	defer slog.SetDefault(slog.New(slog.DiscardHandler))
-	registry := prometheus.NewRegistry() // With -count, the default one still has the last run's metrics.
+	registry := prometheus.NewRegistry() // With -count, the default registry would retain the previous run's metrics.
 	prometheus.DefaultRegisterer, prometheus.DefaultGatherer = registry, registry
 	startTable(t)
 	startKafka(t, "nobody", "slow")
@@ -89,7 +89,7 @@ func TestGracePeriodCoversTheLongestStop(t *testing.T) {
 	var seconds int
 	_, err = fmt.Sscan(rest, &seconds)
 	must(t, err)
-	longestRun := max(28*time.Second, drain+13*time.Second) // as Consumer.Run promises
+	longestRun := max(28*time.Second, drain+13*time.Second) // the shutdown limit documented on Consumer.Run
 	if got, want := time.Duration(seconds)*time.Second, longestRun+flush; got < want {
 		t.Errorf("got a grace period of %v, want at least %v", got, want)
 	}
@@ -98,7 +98,7 @@ func TestGracePeriodCoversTheLongestStop(t *testing.T) {
 func startTable(t *testing.T) {
 	server := httptest.NewServer(awstest.New())
 	t.Cleanup(server.Close)
-	for _, variable := range os.Environ() { // The developer's own settings could lead to another server.
+	for _, variable := range os.Environ() { // The developer's AWS settings could point to another server.
 		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
 			t.Setenv(name, "")
 		}
@@ -116,7 +116,7 @@ func startTable(t *testing.T) {
 	must(t, err)
 }
 
-// startKafka starts a broker that has a message for each recipient.
+// startKafka starts a broker and produces one message for each recipient.
 func startKafka(t *testing.T, recipients ...string) {
 	broker, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "mail", "mail-dlq"))
 	must(t, err)
@@ -133,7 +133,8 @@ func startKafka(t *testing.T, recipients ...string) {
 	}
 }
 
-// startCollector notes whether a span with this text arrives. Protocol buffers hold strings as they are.
+// startCollector starts a fake OTLP collector and returns a flag that is set when a span containing text arrives. A
+// substring search is enough because Protobuf encodes strings verbatim.
 func startCollector(t *testing.T, text string) *atomic.Bool {
 	var seen atomic.Bool
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -146,7 +147,7 @@ func startCollector(t *testing.T, text string) *atomic.Bool {
 	return &seen
 }
 
-// await polls url until it responds with this status and all these texts.
+// await polls url until the response has the given status and contains every string in texts, then returns its body.
 func await(t *testing.T, url string, status int, texts ...string) []byte {
 	t.Helper()
 	client := http.Client{Timeout: time.Minute}

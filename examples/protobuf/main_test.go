@@ -20,7 +20,8 @@ func encode(t *testing.T, order *Order) []byte {
 	return body
 }
 
-// Protobuf merges the parts of a message, in any order. So this test can choose the order of a map.
+// Protobuf merges concatenated messages when decoding, which lets this test control the order of fields and map entries
+// on the wire.
 func TestRetryIsRecognisedByItsValues(t *testing.T) {
 	t.Parallel()
 	head := encode(t, &Order{Id: "order-17", Address: "1 Main St"})

@@ -20,15 +20,15 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// harness is a loop between an in-process SQS and a provider that takes ten seconds.
+// harness runs the loop against an in-process SQS server and a fake provider that takes ten seconds per call.
 type harness struct {
 	loop
 
 	t           *testing.T
 	server      *awstest.Server
 	store       store.Store
-	suffix      string // of the queues' names
-	failure     error  // of the provider
+	suffix      string // queue name suffix: "" or ".fifo"
+	failure     error  // error that the provider returns
 	sent, calls int
 }
 
@@ -111,7 +111,7 @@ func (h *harness) sendWith(attributes map[string]string, body string) {
 }
 
 func (h *harness) work(d time.Duration) {
-	// The extra time keeps the stop apart from the events of a test, which fall on whole seconds.
+	// Test events occur on whole seconds, so the extra half second keeps shutdown from racing with them.
 	ctx, stop := context.WithTimeout(h.t.Context(), d+time.Second/2)
 	defer stop()
 	h.run(ctx)

@@ -19,7 +19,7 @@ const (
 	day  = 24 * time.Hour
 )
 
-// elapse lets the fake time of the synctest bubble pass while the loop stands still.
+// elapse advances the synctest clock by d without running the loop.
 func elapse(d time.Duration) { <-time.After(d) }
 
 func TestLoopPaysOnce(t *testing.T) {
@@ -69,7 +69,8 @@ func TestLoopWaitsForTheProvider(t *testing.T) {
 	})
 }
 
-// A plain loop leaves a failed message alone, so its fifth and last delivery comes after four visibility timeouts.
+// A naive loop does not back off after a failure, so with a maxReceiveCount of 5, the last delivery comes after only
+// four visibility timeouts. This loop must survive longer outages.
 func TestLoopOutlastsAPlainLoopWithFiveReceives(t *testing.T) {
 	const plainLoop = 4 * visibilityTimeout
 	for _, outage := range []time.Duration{40 * time.Second, plainLoop + time.Minute, 100 * time.Minute} {

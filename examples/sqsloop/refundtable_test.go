@@ -38,7 +38,7 @@ func TestOldDuplicateIsFound(t *testing.T) {
 	})
 }
 
-// lossyRefundTable saves the refund's id, but loses the response to that write.
+// lossyRefundTable saves the refund ID but loses the response to that write.
 type lossyRefundTable struct {
 	memoryRefundTable
 

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// A fault replaces the response to one request. pass leads to the mock.
+// A fault intercepts one request. It can call pass to forward the request to the Stripe mock.
 type fault func(w http.ResponseWriter, r *http.Request, pass http.Handler)
 
 func loseRequest(http.ResponseWriter, *http.Request, http.Handler) { panic(http.ErrAbortHandler) }
@@ -34,14 +34,14 @@ func payThen(f fault) fault {
 	}
 }
 
-// A proxy applies the faults of each charge to its refund requests, in order.
+// A proxy injects faults into refund requests. The nth request for a charge gets the nth fault listed for that charge.
 type proxy struct {
 	mu       sync.Mutex
 	faults   map[string][]fault
 	requests map[string]int
 }
 
-// start returns the proxy's URL.
+// start starts the proxy in front of mock and returns the proxy's URL.
 func (p *proxy) start(t *testing.T, mock string) string {
 	t.Helper()
 	target, err := url.Parse(mock)
@@ -56,7 +56,7 @@ func (p *proxy) start(t *testing.T, mock string) string {
 		}
 		pass.ServeHTTP(w, r)
 	}))
-	server.Config.SetKeepAlivesEnabled(false) // Otherwise net/http may repeat a request, and hide the fault.
+	server.Config.SetKeepAlivesEnabled(false) // Otherwise net/http may retry a request and hide the fault.
 	server.Start()
 	t.Cleanup(server.Close)
 	return server.URL

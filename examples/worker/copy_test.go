@@ -16,7 +16,7 @@ import "context"
 func main() { _ = run(context.Background(), Bank(nil)) }
 `
 
-// In another module, Go rejects our internal packages, and the names of main.go are missing.
+// Users copy refund.go into their own module, so it must not depend on internal packages or on anything in main.go.
 func TestCopyOfTheApplicationBuildsInAnotherModule(t *testing.T) {
 	t.Parallel()
 	clone, err := filepath.Abs("../..")
@@ -24,7 +24,7 @@ func TestCopyOfTheApplicationBuildsInAnotherModule(t *testing.T) {
 		t.Fatal(err)
 	}
 	files := map[string][]byte{"main.go": []byte(usersMain)}
-	// With the library's own requirements, the build needs no network.
+	// Reuse the library's go.mod and go.sum so that the build does not need network access.
 	for _, path := range []string{"refund.go", "../../go.mod", "../../go.sum"} {
 		files[filepath.Base(path)], err = os.ReadFile(path)
 		if err != nil {

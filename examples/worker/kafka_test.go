@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 )
 
-// Workers of one consumer group are killed with SIGKILL while they pay. The next one has the partitions when the
-// session of the dead one ends, and all again whose position was not committed; in the end every refund was paid once.
+// Workers in a consumer group are killed with SIGKILL while paying refunds. When a dead worker's session expires, the
+// next worker takes over its partitions and receives all uncommitted records again. Every refund must be paid once.
 func TestKilledKafkaWorkersPayOnce(t *testing.T) {
 	t.Parallel()
 	bin := build(t)
@@ -37,7 +37,7 @@ func TestKilledKafkaWorkersPayOnce(t *testing.T) {
 	}
 }
 
-// brokers starts a Kafka in the test's process, and returns its address.
+// brokers starts an in-process Kafka broker and returns its address.
 func brokers(t *testing.T) string {
 	t.Helper()
 	broker, err := kfake.NewCluster(kfake.NumBrokers(1))
@@ -48,7 +48,7 @@ func brokers(t *testing.T) string {
 	return broker.ListenAddrs()[0]
 }
 
-// killPaying starts a worker and ends it with SIGKILL when it has paid some refunds.
+// killPaying starts a worker and sends it SIGKILL once it has added at least 100 entries to the payment journal.
 func killPaying(t *testing.T, bin string, env []string, journal string, args ...string) {
 	t.Helper()
 	before := payments(t, journal)

@@ -66,7 +66,7 @@ func TestOutputOfInterruptedRunAddsUp(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
-		time.AfterFunc(time.Second, interrupt) // The unknown refunds take several seconds to resolve.
+		time.AfterFunc(time.Second, interrupt) // Unknown outcomes take several seconds to resolve.
 		out, _, err := runInMemory(ctx, memstore.New())
 		if err == nil {
 			t.Error("got no error, want one for the unfinished refunds")
@@ -94,7 +94,7 @@ func withFakeClock(t *testing.T, test func(*testing.T)) {
 	synctest.Test(t, test)
 }
 
-// runInMemory runs the bundled input against records. Every run has the same keys, and a new bank.
+// runInMemory runs the bundled input against records. Every run uses the same keys but a new bank.
 func runInMemory(ctx context.Context, records store.Store, flags ...string) (out, progress string, err error) {
 	withRecords := func(env workerdemo.AppDependencies) consumer.Config {
 		env.Store = records
@@ -118,7 +118,7 @@ func checkInOrder(t *testing.T, out string, wants ...string) {
 	}
 }
 
-// checkTotalsAddUp adds the printed rows, as a reader would.
+// checkTotalsAddUp checks that the printed rows sum to the total number of requests.
 func checkTotalsAddUp(t *testing.T, out string) {
 	t.Helper()
 	sum := 0

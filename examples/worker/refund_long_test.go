@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// The demo replaces the source and the store, so only this test uses those of a copy.
+// The demo substitutes its own source and store, so only this test covers the ones that users get by copying refund.go.
 func TestRunPaysFromTheQueueInTheEnvironment(t *testing.T) {
 	stack := ownStack(t)
 	refund := Refund{Charge: "ch_1", Amount: "687.20", Currency: "CHF"}
@@ -33,7 +33,8 @@ func TestRunPaysFromTheQueueInTheEnvironment(t *testing.T) {
 	}
 }
 
-// ownStack points the environment at a new emulator. A developer's server may have a table "claimonce" already.
+// ownStack starts a new emulator and points the environment at it. It avoids the developer's own server, which may
+// already have a table named "claimonce".
 func ownStack(t *testing.T) *localtest.Stack {
 	t.Helper()
 	for _, service := range []string{"", "_SQS", "_DYNAMODB"} {

@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/consumertest"
 )
 
-// A recordingBank pays every request.
+// A recordingBank accepts and records every refund request.
 type recordingBank struct {
 	Bank
 

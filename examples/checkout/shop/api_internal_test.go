@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// crashing stores the claim and nothing after it, as an API does that crashes.
+// crashing simulates an API server that crashes after claiming a key: it stores the claim but never the outcome.
 type crashing struct{ store.Store }
 
 func (c crashing) CompareAndSwap(
@@ -57,7 +57,8 @@ func TestOrderIsRejectedAfterACrashOfTheAPI(t *testing.T) {
 	})
 }
 
-// The page offers a new order only after "paid" or "failed", so a charge that may have happened must be neither.
+// The page lets the customer order again only after "paid" or "failed", so neither status may be reported while the
+// outcome of the charge is uncertain.
 func TestStatusSaysFailedOnlyIfNothingWasCharged(t *testing.T) {
 	t.Parallel()
 	s := Shop{Customer: func(*http.Request) string { return "ann" }}
@@ -79,9 +80,9 @@ func TestStatusSaysFailedOnlyIfNothingWasCharged(t *testing.T) {
 	} {
 		key := dedupe.Key{Tenant: "ann", Operation: operationCharge, ID: order}
 		charge := func(context.Context, string) (string, error) { return "ch_1", c.bank }
-		_, _ = dedupe.Do(t.Context(), worker, key, []byte("{}"), dedupe.AtMostOnce(), // The record has the outcome.
+		_, _ = dedupe.Do(t.Context(), worker, key, []byte("{}"), dedupe.AtMostOnce(), // The outcome is checked below.
 			func(ctx context.Context, op *dedupe.Operation) (string, error) {
-				return dedupe.Step(ctx, op, operationCharge, charge) // as the worker's consumer.Call does
+				return dedupe.Step(ctx, op, operationCharge, charge) // This mirrors the worker's consumer.Call.
 			})
 		if order == "stopped" {
 			terminate(t, worker, key)

@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/examples/payout/pay"
 )
 
-// fakeBank stores each reference, but executes a repeated one again, like the real bank.
+// fakeBank records each transfer's reference. Like the real bank, it does not use references to deduplicate transfers.
 type fakeBank struct {
 	pay.Bank
 
@@ -34,7 +34,7 @@ func (b *fakeBank) Find(_ context.Context, reference string) (id string, found b
 	return "tr-" + reference, slices.Contains(b.references, reference), nil
 }
 
-// stubTable has one requested payout.
+// stubTable holds a single payout whose status is always Requested.
 type stubTable struct {
 	pay.Table
 

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
 )
 
-// counting counts the system calls by which a connection sends.
+// counting is a net.Conn that counts calls to Write.
 type counting struct {
 	net.Conn
 	writes *atomic.Int32
@@ -24,7 +24,7 @@ func (c counting) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// trackedBody notes that it was closed.
+// trackedBody records whether it was closed.
 type trackedBody struct {
 	io.Reader
 	closed atomic.Bool
@@ -35,7 +35,7 @@ func (b *trackedBody) Close() error {
 	return nil
 }
 
-// Headers and body of a small request leave together, also where the body is of a type that net/http does not know.
+// The headers and body of a small request are sent in one write, even if net/http does not recognize the body's type.
 func TestASmallRequestIsSentAtOnce(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))

@@ -17,8 +17,7 @@ func (r responding) Do(*http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, ContentLength: 40, Body: io.NopCloser(r.body)}, nil
 }
 
-// A response that breaks off in its body is a call that failed: of half a body the SDK says that it cannot be decoded,
-// and never sends the call again.
+// A truncated response body must make Do fail. Otherwise the SDK would report a decoding error, which it never retries.
 func TestHalfAResponseIsNone(t *testing.T) {
 	t.Parallel()
 	get := func(body io.Reader) (*http.Response, error) {

@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// The names are spelled out, because they are stored in queues.
+// The attribute names are hard-coded here because they are stored in queues and must not change.
 func TestExplanationHasItsNamesAndOrder(t *testing.T) {
 	t.Parallel()
 	fits := strings.Repeat("x", 499)
@@ -42,7 +42,7 @@ func TestNoTimeMakesAMessageYounger(t *testing.T) {
 		{"Claimonce-Sent", "2026-01-03T00:00:00.000Z", true},
 		{"CLAIMONCE-SENT", "2026-01-02T00:00:00Z", true},
 		{"Claimonce-Sent", "2026-01-04T00:00:00.000Z", true},
-		{"Claimonce-\u017fent", "2026-01-01T00:00:00.000Z", true}, // The long s makes it another name.
+		{"Claimonce-\u017fent", "2026-01-01T00:00:00.000Z", true}, // U+017F (long s) must not match "s".
 		{"Claimonce-Sent", "0001-01-01T00:00:00.000Z", false},
 		{"Claimonce-Sent", "soon", false},
 	} {

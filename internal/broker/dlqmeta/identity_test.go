@@ -9,7 +9,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A broker that rejected the identity would reject the whole dead letter.
+// If the identity attribute were too long or contained invalid characters, the broker would reject the whole dead
+// letter.
 func TestEveryKeyGivesShortAndAcceptableText(t *testing.T) {
 	t.Parallel()
 	long, scope := strings.Repeat("<", 100_000), strings.Repeat("<", store.MaxScopeLength)

@@ -2,7 +2,7 @@ package offsets
 
 import "testing"
 
-// A partitionLog is what is true of a partition's records, whoever owns it.
+// A partitionLog models the true state of a partition's records, independent of which consumer owns the partition.
 type partitionLog struct {
 	epoch   int32
 	records map[int64]*truth
@@ -11,7 +11,7 @@ type partitionLog struct {
 type truth struct {
 	epoch      int32
 	gone, done bool
-	forwarded  bool // and each commit since had room for it
+	forwarded  bool // the record was forwarded, and every commit since then had room to record that
 }
 
 func (l *partitionLog) at(offset int64) *truth {
@@ -23,12 +23,12 @@ func (l *partitionLog) at(offset int64) *truth {
 	return r
 }
 
-// An owner polls records in order, and gets some of them done.
+// An owner simulates the consumer that owns the partition. It polls records in order and finishes them in any order.
 type owner struct {
 	t       *testing.T
 	log     *partitionLog
 	tracker *Tracker
-	from    int64 // all below was looked at
+	from    int64 // offsets below this have already been verified
 	next    int64
 	open    []int64
 }
@@ -71,7 +71,7 @@ func (o *owner) finish(i int) {
 	o.open = append(o.open[:i], o.open[i+1:]...)
 }
 
-// committed looks at all that the position passes.
+// committed returns the commit offset after checking that every record below it is either done or compacted away.
 func (o *owner) committed() int64 {
 	base, _, _ := o.tracker.CommitOffset()
 	for ; o.from < base; o.from++ {
@@ -82,13 +82,13 @@ func (o *owner) committed() int64 {
 	return base
 }
 
-// FuzzHandOver has one owner after another work on a partition, each told by the last one's commit. Records are
-// compacted away, and a new leader puts others in the place of the last ones. None may be passed over that was not
-// done.
+// FuzzHandOver passes a partition through a series of owners, each resuming from the previous owner's commit. Along the
+// way, records are compacted away and new leaders overwrite the tail of the log. An unprocessed record must never be
+// skipped.
 func FuzzHandOver(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 6, 3, 0, 0}, 4096)
-	f.Add([]byte{0, 0, 0, 0, 10, 6, 7, 0, 0, 0}, 4096)    // the log lost its end
-	f.Add([]byte{0, 253, 0, 253, 0, 2, 2, 3, 0, 0}, 4096) // far apart
+	f.Add([]byte{0, 0, 0, 0, 10, 6, 7, 0, 0, 0}, 4096)    // truncated log
+	f.Add([]byte{0, 253, 0, 253, 0, 2, 2, 3, 0, 0}, 4096) // large gaps between offsets
 	f.Add([]byte{0, 1, 0, 1, 0, 1, 0, 6, 6, 3, 0, 3, 0, 0}, 40)
 	f.Fuzz(func(t *testing.T, script []byte, limit int) {
 		if len(script) > 500 || limit < 0 || limit > 5000 {
@@ -135,7 +135,7 @@ func FuzzHandOver(f *testing.F) {
 	})
 }
 
-// lose puts other records in the place of those from an offset on.
+// lose simulates log truncation by replacing the records in [from, end) with new ones from the next leader epoch.
 func (l *partitionLog) lose(from, end int64) {
 	l.epoch++
 	for ; from < end; from++ {

@@ -12,7 +12,8 @@ import (
 	"github.com/claimonce/claimonce/examples/payout/pay"
 )
 
-// wantPaidOnce runs a scenario to its end. The event proves that the scenario took the intended path.
+// wantPaidOnce runs a scenario to completion and checks that the payout was paid exactly once. It also checks that
+// event was logged, which proves that the scenario took the intended path.
 func wantPaidOnce(t *testing.T, s scenario, event string) {
 	t.Helper()
 	withHarness(t, s, func(t *testing.T, h harness) {
@@ -28,7 +29,7 @@ func wantPaidOnce(t *testing.T, s scenario, event string) {
 	})
 }
 
-// The webhook's timings take turns here. A test with the tag long tries every combination.
+// This test rotates through the webhook timings. A test behind the "long" build tag covers every combination.
 func TestEveryFaultWithEveryOutcomePaysOnce(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -72,7 +73,8 @@ func TestReportCountsAStuckPayout(t *testing.T) {
 	})
 }
 
-// This payout needs all three parts of Run: the relay sends it, the worker orders it, and the poll ends it.
+// This payout exercises all three parts of Run: the outbox relay sends the order, the worker submits it to the bank,
+// and the poller records the final status.
 func TestServiceRunsWithItsDefaultSettings(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
-// payoutID names the one payout of each test.
+// payoutID is the ID of the single payout that each test uses.
 const payoutID = "p-17"
 
 type harness struct {
@@ -27,7 +27,7 @@ type harness struct {
 	t *testing.T
 }
 
-// withHarness runs a test in fake time. It uses PostgreSQL if PAYOUT_TEST_POSTGRES_URL is set, and DynamoDB otherwise.
+// withHarness runs test on a fake clock. It uses PostgreSQL if PAYOUT_TEST_POSTGRES_URL is set, and DynamoDB otherwise.
 func withHarness(t *testing.T, s scenario, test func(t *testing.T, h harness)) {
 	t.Helper()
 	s.id = payoutID
@@ -47,7 +47,7 @@ func withHarness(t *testing.T, s scenario, test func(t *testing.T, h harness)) {
 	})
 }
 
-// newSchemaPool connects to a new, empty schema, which it leaves behind.
+// newSchemaPool returns a pool connected to a new, empty schema. The schema is not dropped after the test.
 func newSchemaPool(t *testing.T, url string) *pgxpool.Pool {
 	t.Helper()
 	cfg, err := pgxpool.ParseConfig(url)
@@ -58,7 +58,7 @@ func newSchemaPool(t *testing.T, url string) *pgxpool.Pool {
 	must(t, err)
 	t.Cleanup(func() {
 		pool.Close()
-		<-time.After(time.Minute) // The pool's last goroutines must end before the bubble does.
+		<-time.After(time.Minute) // Let the pool's goroutines exit before the synctest bubble ends.
 	})
 	_, err = pool.Exec(t.Context(), "CREATE SCHEMA "+schema)
 	must(t, err)
@@ -82,7 +82,8 @@ func openPostgres(ctx context.Context, pool *pgxpool.Pool, cfg dedupe.Config) (d
 	return database{fakeTimeStore{records}, client, table}, err
 }
 
-// fakeTimeStore hides the server's real clock, because a lease lasts until it has ended by both clocks.
+// fakeTimeStore hides the PostgreSQL server's real clock. Otherwise leases would not expire in fake time, because a
+// lease must have expired on both the local clock and the server's.
 type fakeTimeStore struct{ *postgres.Store }
 
 func (s fakeTimeStore) Describe() store.Capabilities {
@@ -123,7 +124,8 @@ func firstOrder() pay.Order {
 	return pay.Order{PayoutID: payoutID, Try: 1, Account: "ann", Cents: payoutCents}
 }
 
-// work runs a worker long enough for a crash and a lookup. No poll, customer or operator acts meanwhile.
+// work runs a worker long enough for it to crash, restart and perform a lookup. The poller, the customer and the
+// operator are idle during that time.
 func (h harness) work() {
 	h.t.Helper()
 	ctx, stop := context.WithCancel(h.t.Context())
@@ -156,7 +158,7 @@ func (h harness) postWebhook(status pay.Status) (statusCode int) {
 	return h.bank.postWebhook(h.t.Context(), signingKey, webhookBody(firstOrder(), status))
 }
 
-// state is the payout's row, and the number of its transfers at the bank.
+// state summarizes the payout's row and how many transfers the bank has for it.
 type state struct {
 	status         pay.Status
 	try, transfers int
@@ -173,7 +175,7 @@ func (h harness) want(want state) {
 
 func (h harness) events() string { return strings.Join(h.bank.eventsOf(payoutID), "\n") }
 
-// racingApp returns a service that runs competitor between its read and its write.
+// racingApp returns a copy of the service that simulates a race by calling competitor just before each table write.
 func (h harness) racingApp(competitor func()) *pay.Service {
 	app := *h.app
 	app.Table = hookedTable{app.Table, competitor}

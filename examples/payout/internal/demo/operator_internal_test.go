@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/ops/admin"
 )
 
-// closePayout first waits until the bank shows every order.
+// closePayout waits long enough for any in-flight order to become visible at the bank, then closes the payout.
 func (h harness) closePayout(try int) error {
 	<-time.After(2 * maxLatency)
 	return h.app.Close(h.t.Context(), payoutID, try, "olga")
@@ -33,7 +33,7 @@ func TestDeclineThatAnOperatorHasOverruledIsNeverPaidAgain(t *testing.T) {
 			h.poll()
 			must(t, h.decide(t.Context(), h.firstRecord(), admin.Decision{Action: action, SkipSteps: true}))
 			wantError(t, h.payAgain(1), pay.ErrConflict)
-			h.redriveAfterTheWindow() // The new record has failed, and does not show the operator's decision.
+			h.redriveAfterTheWindow() // This creates a new failed record with no trace of the operator's decision.
 			wantError(t, h.payAgain(1), pay.ErrConflict)
 			must(t, h.closePayout(1))
 			h.want(state{status: pay.Closed, try: 1, transfers: 0})

@@ -53,7 +53,7 @@ func TestSaveDoesNotInsertAMissingRow(t *testing.T) {
 	})
 }
 
-// hangingTable responds to no read, except that it lists its ids if it has any.
+// hangingTable blocks reads until their context is done. If ids is set, ListOpen returns it immediately instead.
 type hangingTable struct {
 	pay.Table
 

@@ -14,15 +14,15 @@ func (h harness) decideFirstTry(d admin.Decision) {
 	must(h.t, h.decide(h.t.Context(), h.firstRecord(), d))
 }
 
-// deliverLateOrder lets a request that seemed lost reach the bank.
+// deliverLateOrder simulates a seemingly lost request finally reaching the bank.
 func (h harness) deliverLateOrder() {
 	h.t.Helper()
 	_, err := h.bank.Transfer(h.t.Context(), h.firstRecord().DownstreamKey(pay.Operation, 0), firstOrder())
 	must(h.t, err)
 }
 
-// allowRetryOfFailedTransfer plays an operator who takes a failed transfer for an order without an effect.
-// The retry has the given fault.
+// allowRetryOfFailedTransfer simulates an operator who sees a failed transfer, wrongly concludes that the order had no
+// effect, and allows a retry. Fault f is injected into the retry.
 func (h harness) allowRetryOfFailedTransfer(f fault, search searchMode) {
 	h.t.Helper()
 	h.bank.setStatus("tr_1", pay.Failed)
@@ -166,7 +166,7 @@ func TestQueuedPayoutIsEitherClosedOrOrdered(t *testing.T) {
 	})
 }
 
-// An admin tool runs no worker, so nothing else notices that the field is missing.
+// An admin tool does not run a worker, so Close itself must detect that MaxLatency is unset.
 func TestCloseNeedsMaxLatency(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{fault: lostRequest, search: searchIsDown}, func(t *testing.T, h harness) {
@@ -197,7 +197,8 @@ func TestReturnIsSavedOnceItsOrderHasEnded(t *testing.T) {
 	})
 }
 
-// The backup has only the request. After it was made, the bank declined the first try and accepted the second.
+// The table is restored from a backup that contains only the original request. After the backup was taken, the bank
+// declined the first try and accepted the second.
 func TestRestoredRowPaysAgainUnlessItGetsTheLatestTry(t *testing.T) {
 	t.Parallel()
 	for repair, want := range map[bool]state{
