@@ -13,14 +13,14 @@ func jobClaim(messageID string) rules.Claim {
 	return rules.Claim{Owner: "own", Fingerprint: requestA, Mode: store.Rerun, IsJob: true, MessageID: messageID}
 }
 
-// paymentClaim is that of a handler with steps under Lookup.
+// paymentClaim returns the claim of a handler that has steps and uses the Lookup recovery.
 func paymentClaim() rules.Claim {
 	return rules.Claim{
 		Owner: "own", Fingerprint: requestA, Mode: store.RerunUnlessStarted, HandlerKind: store.HandlerSteps,
 	}
 }
 
-// lastDecision applies the events to a new key. It checks the invariants of each.
+// lastDecision applies events to a new key, checking the invariants after each one, and returns the last decision.
 func lastDecision(t *testing.T, limits rules.Rules, events ...rules.Event) rules.Decision {
 	t.Helper()
 	d := rules.Decision{Next: &store.Record{Key: key}}

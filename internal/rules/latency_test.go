@@ -15,7 +15,7 @@ func operatorSays(to store.State) rules.Resolve {
 	return rules.Resolve{To: to, Operator: "ann", NewOwner: "ops"}
 }
 
-// written returns the record after an event that must change it.
+// written applies ev to rec and returns the updated record. It fails the test if ev does not cause a write.
 func written(t *testing.T, rec *store.Record, ev rules.Event, at time.Time) *store.Record {
 	t.Helper()
 	d := startState{}.rules().Apply(rec, ev, at)
@@ -25,7 +25,7 @@ func written(t *testing.T, rec *store.Record, ev rules.Event, at time.Time) *sto
 	return d.Next
 }
 
-// callUnderLookup has started its step at noon.
+// callUnderLookup returns the record of a Call that uses the Lookup recovery and started its step at noon.
 func callUnderLookup(t *testing.T) *store.Record {
 	t.Helper()
 	return written(t, &store.Record{Key: key}, rules.Claim{

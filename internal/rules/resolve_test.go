@@ -35,7 +35,7 @@ func TestBeginReconcileRejectsWhatIsNotToBeReconciled(t *testing.T) {
 	}
 }
 
-// The provider is asked only after every request that the owner could have sent has ended.
+// A lookup must wait until every request that the owner could have sent to the provider has finished.
 func TestNextLookupAt(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -142,7 +142,7 @@ func TestLateCompletionReportsAnEffectButCausesNoneAfterAnEnd(t *testing.T) {
 	}
 }
 
-// SameKey does not store that a Call has begun, so the record of a crashed one has no step.
+// With SameKey, the start of a Call's step is not written to the store, so a crash leaves a record with no steps.
 func TestResolvedCallKeepsTheProvidersIDWithoutARecordedStep(t *testing.T) {
 	t.Parallel()
 	r := rules.Rules{Window: 48 * time.Hour, Lease: time.Minute, MaxAttempts: 5, DownstreamKeyTTL: 24 * time.Hour}

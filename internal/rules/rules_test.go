@@ -23,15 +23,15 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A row is what becomes of a record in one start state under each event.
+// A row holds the expected result of every event for one start state.
 type row struct {
 	name  string
-	like  string // the row from which every cell is taken that is not listed here
+	like  string // name of the row that supplies any cells not listed here
 	cells []cell
 }
 
-// A cell gives the outcome of some events. The new state and the changed fields follow an arrow, and incidents are in
-// brackets. Times are relative to the event, and some fields have short names:
+// A cell holds the expected outcome of one or more events. In want, the new state and the changed fields follow an
+// arrow, and incidents appear in brackets. Times are relative to the event, and some names are abbreviated:
 //
 //	heartbeat      the time of the owner's last write
 //	listed, lease  attention_at, locked_until
@@ -42,7 +42,7 @@ type row struct {
 // The tables assume a window of 7 days, a lease of 1 minute, a MaxClockSkew of 5 seconds, 3 attempts, and a provider
 // that remembers a key for 1 hour.
 type cell struct {
-	events string // names of events or of groups of them
+	events string // semicolon-separated names of events or event groups
 	want   string
 }
 
@@ -51,7 +51,7 @@ func table() []row {
 		leaseExpiredCells(), interruptedCells(), unknownCells(), endedCells(), importedCells())
 }
 
-// expand gives the events of a cell.
+// expand returns the cell's event names, with each group replaced by its members.
 func (c cell) expand() []string {
 	var events []string
 	for name := range strings.SplitSeq(c.events, "; ") {
@@ -64,7 +64,7 @@ func (c cell) expand() []string {
 	return events
 }
 
-// wants gives what is expected of every event in every start state, inherited cells too.
+// wants returns the expected results, keyed by start state and then by event. It includes inherited cells.
 func wants(t *testing.T) map[string]map[string]string {
 	t.Helper()
 	all := map[string]map[string]string{}
@@ -119,7 +119,7 @@ func TestStepCells(t *testing.T) {
 	}
 }
 
-// Every pair of a state and an event must be in the table: a rule that nobody wrote down is a rule that nobody checked.
+// The table must cover every combination of start state and event, so that no transition goes unreviewed.
 func TestStepTableIsComplete(t *testing.T) {
 	t.Parallel()
 	expected := wants(t)
@@ -150,7 +150,7 @@ func TestStepTableIsComplete(t *testing.T) {
 	}
 }
 
-// A cell that repeats what its row inherits hides what is special about the row.
+// A row should list only the cells that differ from those it inherits, so that the differences stand out.
 func TestStepTableRepeatsNothing(t *testing.T) {
 	t.Parallel()
 	expected := wants(t)
@@ -165,7 +165,7 @@ func TestStepTableRepeatsNothing(t *testing.T) {
 	}
 }
 
-// A preview writes nothing. It shows the same result, or the same rejection, as the real decision.
+// A preview must return the same result or rejection as the real decision, without writing to the store.
 func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -216,7 +216,7 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 	})
 }
 
-// decisions are what reconcilers and operators ask for, by name.
+// decisions returns the actions that reconcilers and operators can take, keyed by name.
 func decisions() map[string]func(context.Context, *dedupe.Client, store.Record) error {
 	m := map[string]func(context.Context, *dedupe.Client, store.Record) error{
 		"begin_reconcile": func(ctx context.Context, client *dedupe.Client, _ store.Record) error {
@@ -243,7 +243,7 @@ func decisions() map[string]func(context.Context, *dedupe.Client, store.Record) 
 	return m
 }
 
-// In whatever state a decision is rejected, the error says which state and what to do.
+// Whatever the record's state, the error for a rejected decision must include a reason.
 func TestEveryDisallowedEventSaysWhy(t *testing.T) {
 	t.Parallel()
 	says := map[string]bool{}

@@ -7,34 +7,34 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The table's numbers. They are small, so that its cells can be read.
+// Settings for the transition tables. The values are small to keep the cells readable.
 const (
 	window         = 7 * 24 * time.Hour
 	lease          = time.Minute
 	maxClockSkew   = 5 * time.Second
 	maxAttempts    = 3
 	attentionAfter = 24 * time.Hour
-	memory         = time.Hour // where a state has the rule on
+	memory         = time.Hour // how long the provider remembers a key, in start states that set a key TTL
 )
 
-// noon is the time of every event of the table.
+// noon is the time at which all events in the transition tables occur.
 var noon = time.Date(2026, 6, 1, 12, 0, 0, 0, time.UTC)
 
 func ago(d time.Duration) time.Time { return noon.Add(-d) }
 func in(d time.Duration) time.Time  { return noon.Add(d) }
 
-// Digests of two requests, and of the first one under an older scheme.
+// Fingerprints of two different requests. requestAOld is the first request's fingerprint under an older scheme.
 const (
 	requestA    = "v1:a"
 	requestB    = "v1:b"
 	requestAOld = "v0:a"
 )
 
-// A startState is one row group of the table: what is stored when the event happens.
+// A startState is the stored record to which an event is applied. Each one has a row in the transition table.
 type startState struct {
 	name   string
 	rec    store.Record
-	memory time.Duration // Rules.DownstreamKeyTTL; 0: rule off
+	memory time.Duration // Rules.DownstreamKeyTTL; zero disables the key expiry check
 }
 
 func (s startState) rules() rules.Rules {
@@ -44,7 +44,7 @@ func (s startState) rules() rules.Rules {
 	}
 }
 
-// startStates lists every kind of record that the rules tell apart, in the order of the document.
+// startStates returns an example of every kind of record that the rules distinguish.
 func startStates() []startState {
 	started := []store.Step{{Name: "charge", StartedAt: ago(30 * time.Second)}}
 	notStarted := []store.Step{{Name: "charge", StartedAt: ago(30 * time.Second), State: store.StepNotStarted}}

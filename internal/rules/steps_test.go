@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A stepCase is one rule for steps. Its want leaves out the fields that [TestStepCells] already checks.
+// A stepCase tests one rule about steps. The want string omits the fields that [TestStepCells] already checks.
 type stepCase struct {
 	rule  string
 	rec   store.Record
@@ -63,8 +63,8 @@ func TestRulesForSteps(t *testing.T) {
 	}
 }
 
-// formatStepDecision is [formatDecision] without times, tokens, modes and reasons.
-// Of a RejectReason, it shows the first clause.
+// formatStepDecision is like [formatDecision], but omits times, tokens, modes and reasons. For a rejected event, it
+// shows only the first clause of RejectReason.
 func formatStepDecision(before store.Record, d rules.Decision) string {
 	if d.Outcome == outcome.NotAllowed && !d.Write {
 		why, _, _ := strings.Cut(strings.ReplaceAll(d.RejectReason, ";", ","), ",")
@@ -120,7 +120,7 @@ func stepsOf(rec store.Record) string {
 	return strings.Join(parts, ", ")
 }
 
-// step reads a step record such as "pay started" or "pay completed p1".
+// step parses a step description such as "pay started" or "pay completed p1".
 func step(text string) store.Step {
 	words := append(strings.Fields(text), "")
 	state, ok := store.ParseStepState(words[1])
@@ -143,7 +143,7 @@ func steps(texts ...string) (all []store.Step) {
 	return all
 }
 
-// having returns the record with these steps. A step in doubt makes it doubtful.
+// having returns rec with the given steps. It sets UnknownEffect if any step's outcome is unknown.
 func having(rec store.Record, texts ...string) store.Record {
 	rec.Steps = steps(texts...)
 	rec.UnknownEffect = store.UnknownEffectNone
@@ -156,10 +156,10 @@ func having(rec store.Record, texts ...string) store.Record {
 	return rec
 }
 
-// marked is a running record in the mode that records every step.
+// marked returns an in-progress record with the given steps. Its mode, RerunUnlessStarted, records every step.
 func marked(texts ...string) store.Record { return having(running(store.RerunUnlessStarted), texts...) }
 
-// asked is an unknown record that a reconciler has taken.
+// asked returns a record with the given steps whose outcome is unknown and that is leased by a reconciler.
 func asked(texts ...string) store.Record {
 	return with(having(unknown(store.RerunUnlessStarted), texts...), reconcilingFor(time.Minute))
 }
@@ -168,5 +168,5 @@ func operatorResolve(to store.State) rules.Resolve {
 	return rules.Resolve{To: to, Operator: "ann", NewOwner: "ops"}
 }
 
-// held is the completed first step of most cases.
+// held describes the completed first step that most test cases use.
 const held = "hold completed h1"

@@ -23,9 +23,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A story is a script in testdata/stories: a plain paragraph on what breaks without the rule, then commands, each block
-// with what it must print below a line of dashes. The commands are those of harness.command. -rewrite writes what they
-// print now.
+// TestStories runs the scripts ("stories") in testdata/stories. Each starts with a paragraph that explains what would
+// break without the rule under test. Blocks of commands follow, each with its expected output below a line of dashes.
+// See harness.command for the commands. Run with -rewrite to update the expected output.
 func TestStories(t *testing.T) {
 	t.Parallel()
 	paths, err := filepath.Glob(filepath.Join("testdata", "stories", "*.txt"))
@@ -51,7 +51,7 @@ func TestStories(t *testing.T) {
 	}
 }
 
-// A block is some commands, comments among them, and what they print.
+// A block is a sequence of script commands and comments that share one section of expected output.
 type block struct {
 	commands []string
 }
@@ -75,7 +75,7 @@ func readStory(t *testing.T, text string) (prose string, blocks []block) {
 	return prose, blocks
 }
 
-// tell runs the commands and gives the script as it should read.
+// tell runs the blocks and returns them in script form, with their actual output.
 func tell(t *testing.T, blocks []block) string {
 	t.Helper()
 	w := newHarness(t)
@@ -98,21 +98,21 @@ func tell(t *testing.T, blocks []block) string {
 	return b.String()
 }
 
-// A harness is what a story happens in: one store, workers and reconcilers with their own connection to it,
-// a provider.
+// A harness is the environment in which a story script runs: a store, a fake provider, and the workers and reconcilers,
+// each with its own connection to the store.
 type harness struct {
 	t        *testing.T
 	mapStore *dedupetest.MapStore
-	cfg      dedupe.Config         // of workers that appear from now on
-	policy   engine.RecoveryPolicy // their recovery
-	job      bool                  // their handler is a Job
+	cfg      dedupe.Config         // configuration for new workers
+	policy   engine.RecoveryPolicy // recovery policy for new workers
+	job      bool                  // whether new workers run a Job handler
 	start    time.Time
 	provider provider
 
-	mu      sync.Mutex // guards what follows: workers speak from their own goroutines
+	mu      sync.Mutex // guards the fields below, because workers print from their own goroutines
 	out     strings.Builder
 	workers map[string]*worker
-	names   map[string]string // tokens and downstream keys, as the story calls them
+	names   map[string]string // display names of tokens and downstream keys
 	shown   string            // revision of the record that was printed last
 }
 
@@ -123,7 +123,7 @@ func newHarness(t *testing.T) *harness {
 	}
 }
 
-// say prints a line under a worker's name.
+// say appends a line to the script's output.
 func (h *harness) say(format string, args ...any) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -138,12 +138,12 @@ func (h *harness) printed() string {
 	return s
 }
 
-// end lets every goroutine of the story return.
+// end crashes all workers and waits for their goroutines to exit.
 func (h *harness) end() {
 	for _, name := range slices.Sorted(maps.Keys(h.workers)) {
 		h.workers[name].crash()
 	}
-	time.Sleep(time.Hour) // whatever was about to end has ended
+	time.Sleep(time.Hour) // Advance the fake clock so that pending timers fire.
 }
 
 func (h *harness) worker(name string) *worker {
@@ -158,21 +158,21 @@ func (h *harness) worker(name string) *worker {
 	return p
 }
 
-// command runs one line of a story. See the cases for what there is.
+// command runs one line of a story script. Commands that it does not handle itself are passed to the named worker.
 func (h *harness) command(words []string) {
 	verb, args := words[0], words[1:]
 	switch verb {
-	case "config": // mode= max_attempts= window= key_ttl= handler= provider=: for workers that appear from now on
+	case "config": // sets mode=, max_attempts=, window=, key_ttl= and handler= for new workers, or provider=
 		h.configure(args)
-	case "advance": // lets time pass
+	case "advance": // advances the clock
 		time.Sleep(h.duration(args[0]))
-	case "advance_unseen": // the same, but does not print a record that depends on the order of goroutines
+	case "advance_unseen": // like advance, but hides the record, for when it depends on goroutine scheduling
 		time.Sleep(h.duration(args[0]))
 		synctest.Wait()
 		h.shown = h.mapStore.Get(key).Revision
-	case "delete": // the store's own deletion of an expired record
+	case "delete": // simulates the store deleting an expired record
 		h.mapStore.Put(store.Record{Key: key})
-	case "provider": // forgets: every key it has seen
+	case "provider": // "provider forgets" makes the provider forget every key it has seen
 		h.provider.seen = map[string]bool{}
 	case "operator":
 		h.operator(args[0])
@@ -221,7 +221,7 @@ func (h *harness) duration(s string) time.Duration {
 	return d
 }
 
-// operator decides by the calls of package triage.
+// operator applies an operator's decision through package triage.
 func (h *harness) operator(what string) {
 	client := newClient(h.t, h.mapStore, byMode["no_rerun"], dedupe.Config{Window: window})
 	ctx := context.Background()
@@ -238,7 +238,8 @@ func (h *harness) operator(what string) {
 	h.say("operator: %s", result(err, "done"))
 }
 
-// result is what an error comes to for the story: the cause alone, since keys and hashes are the same in all.
+// result formats err for the script's output, or returns fine if err is nil. It shows only the cause of an
+// engine.Error, because the key and hash are the same in every script.
 func result(err error, fine string) string {
 	if err == nil {
 		return fine
@@ -296,7 +297,7 @@ func resultOf(r store.Record) string {
 	return strconv.Itoa(r.Result.Status)
 }
 
-// at is a time since the start of the story.
+// at formats t relative to the start of the script.
 func (h *harness) at(t time.Time) string { return short(t.Sub(h.start)) }
 
 func (h *harness) name(token, otherwise string) string {
@@ -308,7 +309,7 @@ func (h *harness) name(token, otherwise string) string {
 	return otherwise
 }
 
-// call gives a token its name in the story, if it has none.
+// call assigns a display name to token, unless it already has one.
 func (h *harness) call(token, name string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -317,7 +318,7 @@ func (h *harness) call(token, name string) {
 	}
 }
 
-// A provider is paid, once for each key if it recognizes them.
+// A provider is a fake payment provider. If recognizes is set, it deduplicates payments by key.
 type provider struct {
 	recognizes bool
 	seen, void map[string]bool

@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A worker of a story is a process with a connection to the store. Its handler does what it is told, step by step.
+// A worker simulates a process with its own connection to the store. Its handler is driven by the script's commands.
 type worker struct {
 	harness        *harness
 	name           string
@@ -26,18 +26,18 @@ type worker struct {
 	reconciliation *engine.ReconcileLease
 	job            bool
 
-	run  *handlerRun // of its latest claim
+	run  *handlerRun // the run for the most recent claim
 	runs []*handlerRun
 }
 
-// handlerRun is one claim and the run of its handler.
+// A handlerRun tracks one claim and the handler invocation that follows it.
 type handlerRun struct {
 	orders  chan []string
 	cancel  context.CancelCauseFunc
 	abandon chan struct{}
-	gone    atomic.Bool // the process is no more: nothing is heard of it
+	gone    atomic.Bool // the process crashed, so its output is suppressed
 	over    atomic.Bool // the handler returned
-	key     string      // of the latest step
+	key     string      // downstream key of the most recent step
 }
 
 func newWorker(w *harness, name string) *worker {
@@ -56,9 +56,9 @@ func newWorker(w *harness, name string) *worker {
 
 func (w *worker) command(verb string, args []string) {
 	switch verb {
-	case "claim": // for another request: claim w1 other
+	case "claim": // "claim w1 other" claims the key with a different request body
 		w.claim(len(args) > 0 && args[0] == "other")
-	case "giveup": // the claim's context ends
+	case "giveup": // cancels the claim's context
 		w.run.cancel(context.Canceled)
 	case "start_step", "end", "pay", "return", "quit":
 		w.tell(verb, args)
@@ -66,9 +66,9 @@ func (w *worker) command(verb string, args []string) {
 		w.crash()
 	case "drain":
 		w.run.cancel(dedupe.ErrDraining)
-	case "fault": // what happens to the next write, or to the next n
+	case "fault": // injects a fault into the next write, or the next n writes
 		w.fault(args)
-	case "slow": // the next response comes that late
+	case "slow": // delays the store's next response by the given duration
 		w.faultyStore.Mu.Lock()
 		w.faultyStore.NextDelay = w.harness.duration(args[0])
 		w.faultyStore.Mu.Unlock()
@@ -110,7 +110,7 @@ func (w *worker) fault(args []string) {
 	}
 }
 
-// claim claims on a goroutine of its own, and runs the handler if the operation is to be run.
+// claim claims the key in a new goroutine and runs the handler if the claim succeeds.
 func (w *worker) claim(other bool) {
 	name := w.name
 	if n := len(w.runs) + 1; n > 1 {
@@ -123,7 +123,7 @@ func (w *worker) claim(other bool) {
 	}
 	w.run, w.runs = run, append(w.runs, run)
 	w.faultyStore.BeforeWrite = func(next store.Record) {
-		w.harness.call(next.Lease.Owner, name) // a token not yet known is that of the claim on its way
+		w.harness.call(next.Lease.Owner, name) // An unnamed token must belong to the claim in flight.
 		w.harness.call(next.Reconcile.Owner, name)
 	}
 	say := func(format string, args ...any) {
@@ -174,7 +174,7 @@ func (w *worker) handleClaim(ctx context.Context, run *handlerRun, a engine.Clai
 	}
 }
 
-// crash ends the process: nothing it sent is still on its way, and nothing is heard of it.
+// crash simulates a process crash. From now on, the worker's writes are dropped and its output is suppressed.
 func (w *worker) crash() {
 	w.faultyStore.SetPersistentFault(loseRequest)
 	for _, run := range w.runs {
@@ -197,9 +197,9 @@ func (w *worker) reconcile(verb string, args []string) {
 		if err == nil {
 			w.reconciliation = c
 		}
-	case "lookup": // from when the provider's response can be trusted
+	case "lookup": // prints the earliest time at which a lookup can be trusted
 		w.say("may look up from %s on", w.harness.at(w.reconciliation.Record.NextLookupAt(w.harness.duration(args[0]))))
-	case "void": // the provider never executes the keys of older generations
+	case "void": // makes the provider reject the keys of earlier generations
 		for _, k := range w.reconciliation.Record.DownstreamKeys(args[0])[1:] {
 			w.harness.provider.void[k] = true
 		}
@@ -219,7 +219,7 @@ func (w *worker) reconcile(verb string, args []string) {
 	}
 }
 
-// keyNumber is the number of the next downstream key that the story has not seen.
+// keyNumber returns the number to use in the display name of the next new downstream key.
 func (h *harness) keyNumber() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -232,7 +232,8 @@ func (h *harness) keyNumber() int {
 	return n
 }
 
-// handle is a handler that waits for orders. It ignores its context, as a handler in a blocking call does.
+// handle returns a handler that executes commands from the script. It reports cancellation but keeps running, like a
+// handler that is stuck in a blocking call.
 func (w *worker) handle(run *handlerRun, say func(string, ...any)) dedupetest.Handler {
 	return func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {
 		stop := context.AfterFunc(ctx, func() {
@@ -250,7 +251,7 @@ func (w *worker) handle(run *handlerRun, say func(string, ...any)) dedupetest.Ha
 	}
 }
 
-// tell gives the handler an order.
+// tell sends a command to the running handler.
 func (w *worker) tell(verb string, args []string) {
 	select {
 	case w.run.orders <- append([]string{verb}, args...):
@@ -259,11 +260,12 @@ func (w *worker) tell(verb string, args []string) {
 	}
 }
 
-// obey follows orders, in the handler or in a step. "end" ends a step. "return" ends the step and the handler.
+// obey executes script commands inside the handler or one of its steps. The command "end" returns from the step, and
+// "return" returns from both the step and the handler.
 func (w *worker) obey(ctx context.Context, run *handlerRun, op *dedupe.Operation) (returns bool, _ error) {
 	for order := range run.orders {
 		switch order[0] {
-		case "quit": // GiveUp around a plain error
+		case "quit": // returns a plain error wrapped in GiveUp
 			return true, dedupe.GiveUp(errors.New("boom"), func(context.Context) error {
 				w.say("sends its notice, and the record is %s", w.harness.mapStore.Get(key).State)
 				return nil
@@ -278,7 +280,7 @@ func (w *worker) obey(ctx context.Context, run *handlerRun, op *dedupe.Operation
 			return order[0] == "return", errorNamed(order[1])
 		}
 	}
-	runtime.Goexit() // crashed
+	runtime.Goexit() // The channel is closed when the worker crashes.
 	panic("unreachable")
 }
 

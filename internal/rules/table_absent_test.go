@@ -1,6 +1,6 @@
 package rules_test
 
-// absentCells are the cells of absent and expired records.
+// absentCells returns the transition table's rows for absent and expired records.
 func absentCells() []row {
 	return []row{
 		{

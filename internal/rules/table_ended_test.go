@@ -1,6 +1,6 @@
 package rules_test
 
-// endedCells are the cells of terminal records.
+// endedCells returns the transition table's rows for terminal records.
 func endedCells() []row {
 	return []row{
 		{
@@ -101,7 +101,7 @@ func endedCells() []row {
 	}
 }
 
-// importedCells are the cells of records that no request has claimed.
+// importedCells returns the transition table's rows for imported records, which no request has claimed.
 func importedCells() []row {
 	return []row{
 		{

@@ -1,6 +1,6 @@
 package rules_test
 
-// retryableCells are the cells of retryable records.
+// retryableCells returns the transition table's rows for retryable records.
 func retryableCells() []row {
 	return []row{
 		{

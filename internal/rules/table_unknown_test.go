@@ -1,6 +1,6 @@
 package rules_test
 
-// unknownCells are the cells of unknown records.
+// unknownCells returns the transition table's rows for records whose outcome is unknown.
 func unknownCells() []row {
 	return []row{
 		{

@@ -8,7 +8,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The worker's key TTL counts even if the end is written by somebody who does not know the worker's recovery.
+// A record must outlive the claiming worker's key TTL, even if the final write comes from a process that does not know
+// that worker's recovery settings.
 func TestRecordOutlivesTheLongestKeyTTL(t *testing.T) {
 	t.Parallel()
 	const keyTTL = 45 * 24 * time.Hour

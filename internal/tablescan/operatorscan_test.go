@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A sized table divides its records evenly among any number of segments.
+// sized is a fake table of a given size whose records are spread evenly over any number of segments.
 type sized struct {
 	size    store.TableSize
 	sizeErr error
@@ -56,7 +56,7 @@ func (s sized) List(ctx context.Context, q store.Query) (store.Page, error) {
 	return store.Page{Scanned: perPage, NextCursor: strconv.Itoa(done + perPage)}, nil
 }
 
-// runJob returns the first report of progress, and how long the job took.
+// runJob runs an operator scan of tb and returns its first progress report and its duration.
 func runJob(t *testing.T, tb sized) (first tablescan.Progress, took time.Duration, _ error) {
 	t.Helper()
 	var once sync.Once
@@ -84,7 +84,8 @@ func TestAJobTakesTheTimeThatItAnnounces(t *testing.T) {
 	}
 }
 
-// A provisioned table responds quickly until its burst capacity is gone, and then throttles the workers too.
+// A provisioned table responds quickly until its burst capacity is used up, and then throttles the workers as well as
+// the scan.
 func TestAJobLeavesProvisionedCapacityToTheWorkers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const capacity, workers, pageUnits = 200, 90, 128

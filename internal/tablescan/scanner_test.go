@@ -26,10 +26,11 @@ const (
 
 var errThrottled = errors.New("throttled")
 
-// A table has the same number of pages in each segment. Each page returns one record, which names the page.
+// table is a fake table with the same number of pages in every segment. Each page holds one record, whose ID identifies
+// the page.
 type table struct {
 	pages int
-	// respond, if set, decides how a call goes. Calls count from 1.
+	// respond, if set, returns the latency and error of a call. Calls are numbered from 1.
 	respond func(call int, q store.Query) (time.Duration, error)
 
 	mu                           sync.Mutex
@@ -158,7 +159,7 @@ func TestRareErrorsCostLittleAndRepeatNoUnreadableItem(t *testing.T) {
 	})
 }
 
-// The table serves one page a second. A throttled page fails, or only takes long because the SDK has retried.
+// The table serves one page per second. A throttled request either fails, or succeeds slowly as if the SDK had retried.
 func TestScanRarelyHitsTheLimitOfAThrottledTable(t *testing.T) {
 	for _, symptom := range []error{errThrottled, nil} {
 		for _, perSecond := range []float64{0, 5000} {

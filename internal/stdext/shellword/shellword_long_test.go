@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/shellword"
 )
 
-// Every system has sh. The other shells are tested where they are installed.
+// The test requires sh. The other shells are tested only if they are installed.
 func TestInstalledShellsPassEachWordOnUnchanged(t *testing.T) {
 	t.Parallel()
 	words := hostileWords()

@@ -36,7 +36,7 @@ func TestWordIsBareQuotedOrEscaped(t *testing.T) {
 	}
 }
 
-// A customer may choose such a key, so that an operator's command hits the key of someone else.
+// If these were unescaped, a customer could craft a key that makes an operator's command act on someone else's key.
 func TestArgumentThatOnlyLooksEscapedStaysAsItIs(t *testing.T) {
 	t.Parallel()
 	for _, arg := range []string{"escaped:order-17", "escaped:ORDER=2317", "escaped:50%25", "escaped:=2", "escaped:"} {
@@ -46,7 +46,8 @@ func TestArgumentThatOnlyLooksEscapedStaysAsItIs(t *testing.T) {
 	}
 }
 
-// hostileWords has each ASCII character alone, at both ends and inside a word, and what particular shells act on.
+// hostileWords returns words that a shell might misinterpret: every ASCII character on its own and at the start, middle
+// and end of a word, plus syntax that is special to particular shells.
 func hostileWords() []string {
 	words := []string{
 		"", `x\';evil;#`, "x';evil;#", "$(evil)", "(evil)", "`evil`", "%PATH%", "\xcd\x80", "!!", "{a,b}", "~/a", "a=~",

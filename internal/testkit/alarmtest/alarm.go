@@ -11,30 +11,30 @@ import (
 	"time"
 )
 
-// An Alarm has the arguments of an aws_cloudwatch_metric_alarm that decide when it fires.
-// Its methods panic on a setting that this package does not model.
+// An Alarm holds the arguments of an aws_cloudwatch_metric_alarm resource that determine when it fires. Its methods
+// panic on a setting that this package does not model.
 type Alarm struct {
 	Description string
 	Actions     string // the text of alarm_actions, such as "var.alarm_actions"
 
-	Queries    map[string]MetricStatistic // by their ids; an alarm without an expression has exactly one
-	Expression string                     // metric math over the ids
+	Queries    map[string]MetricStatistic // keyed by query ID; an alarm without an expression has exactly one
+	Expression string                     // metric math expression that refers to the query IDs
 	Period     time.Duration
 
-	EvaluationPeriods int    // N
-	DatapointsToAlarm int    // M; zero means N
+	EvaluationPeriods int    // the N in "M out of N" data points
+	DatapointsToAlarm int    // the M in "M out of N"; zero means EvaluationPeriods
 	Comparison        string // such as "GreaterThanThreshold"
 	Threshold         float64
 	MissingData       string // "breaching" or "notBreaching"
 }
 
-// A MetricStatistic reads one statistic of one metric.
+// A MetricStatistic identifies a metric and the statistic to compute from it.
 type MetricStatistic struct {
-	Metric    string // the name; that of a dead-letter queue begins with [DeadLetters]
+	Metric    string // metric name, prefixed with [DeadLetters] for a dead-letter queue
 	Statistic string
 }
 
-// SamplesByMetric holds what was published, by the metric's name.
+// SamplesByMetric holds the published samples, keyed by metric name.
 type SamplesByMetric map[string][]Sample
 
 // A Sample is one published value.
@@ -43,17 +43,17 @@ type Sample struct {
 	Value float64
 }
 
-// Add publishes a value.
+// Add records a sample for the named metric.
 func (m SamplesByMetric) Add(name string, at time.Time, value float64) {
 	m[name] = append(m[name], Sample{at, value})
 }
 
-// extraPeriods is how much further CloudWatch looks back if data is missing. AWS names no figure, but its examples
-// read five periods for an alarm of three.
+// extraPeriods is how many additional periods CloudWatch looks back when data is missing. AWS does not document the
+// number, but its examples read five periods for an alarm that evaluates three.
 const extraPeriods = 2
 
-// Fires reports whether the alarm is in the state ALARM. Its periods slide, so the last one ends at now.
-// Real data points count first. The setting for missing data only fills up what they leave.
+// Fires reports whether the alarm is in the ALARM state, using a sliding window that ends at now. The MissingData
+// setting applies only if there are fewer real data points than EvaluationPeriods.
 func (a Alarm) Fires(m SamplesByMetric, now time.Time) bool {
 	found, breaching := 0, 0
 	for back := 0; back < a.EvaluationPeriods+extraPeriods && found < a.EvaluationPeriods; back++ {
@@ -93,7 +93,7 @@ func (a Alarm) breaches(value float64) bool {
 	panic("alarmtest: unknown comparison " + a.Comparison)
 }
 
-// dataPointAt returns the data point of the period that ends at a time.
+// dataPointAt returns the data point for the period with the given end time.
 func (a Alarm) dataPointAt(m SamplesByMetric, end time.Time) dataPoint {
 	points := map[string]dataPoint{}
 	for id, q := range a.Queries {
@@ -133,11 +133,12 @@ func computeStatistic(name string, values []float64) dataPoint {
 // A dataPoint is the value of a time series in one period, or a constant. A missing point has the value 0.
 type dataPoint struct {
 	value    float64
-	present  bool // A time series has data here. A constant alone makes no data point.
+	present  bool // whether a time series has data in this period; false for a constant
 	constant bool
 }
 
-// evalMetricMath computes metric math for one period. The part of it that we use has the syntax of Go.
+// evalMetricMath evaluates a metric math expression for one period. It uses Go's parser because, apart from AND and OR,
+// the subset that our alarms use is valid Go syntax.
 func evalMetricMath(expression string, points map[string]dataPoint) dataPoint {
 	e, err := parser.ParseExpr(strings.NewReplacer(" AND ", " && ", " OR ", " || ").Replace(expression))
 	if err != nil {
@@ -170,7 +171,8 @@ func evalExpr(e ast.Expr, points map[string]dataPoint) dataPoint {
 	panic("alarmtest: cannot evaluate " + types.ExprString(e))
 }
 
-// evalBinary takes a missing value for 0 if the other time series has one. A division by zero drops the point.
+// evalBinary evaluates a binary operator. A missing value is treated as 0 if the other time series has data. Division
+// by zero yields no data point.
 func evalBinary(x dataPoint, op token.Token, y dataPoint) dataPoint {
 	result := dataPoint{present: x.present || y.present, constant: x.constant && y.constant}
 	if !result.present && !result.constant || op == token.QUO && y.value == 0 {

@@ -1,9 +1,9 @@
-// Package alarmtest evaluates the CloudWatch alarms of ops/deploy/terraform, so that a test can simulate an incident
-// against the alarms that users get. It follows AWS's documentation, and has not been compared with CloudWatch itself.
+// Package alarmtest evaluates the CloudWatch alarms in ops/deploy/terraform, so that a test can simulate an incident
+// against the alarms that users deploy. It follows the AWS documentation but has not been verified against CloudWatch.
 //
 //	alarms := alarmtest.ReadTerraformAlarms(t, "alarms.tf")
 //	metrics := alarmtest.SamplesByMetric{}
-//	metrics.Add("NumberOfMessagesDeleted", time.Now(), 0) // or let SQSMetricsPublisher add all metrics of SQS
+//	metrics.Add("NumberOfMessagesDeleted", time.Now(), 0) // or use SQSMetricsPublisher to add the SQS metrics
 //	if alarms["no_progress"].Fires(metrics, time.Now()) {
 //
 // The rules come from these pages:

@@ -20,11 +20,11 @@ type SQSMetricsPublisher struct {
 	Server            *awstest.Server
 	Name, DeadLetters string
 
-	sent, deleted, deadLettered int // up to the last call of Publish
+	sent, deleted, deadLettered int // totals as of the last call to Publish
 }
 
-// Publish adds the metrics of one minute. Sent is the number of all messages that the queue has got so far.
-// The test must not delete dead letters.
+// Publish adds one minute's metrics to m. sent is the total number of messages sent to the queue so far. The test must
+// not delete dead letters.
 func (q *SQSMetricsPublisher) Publish(m SamplesByMetric, sent int) {
 	now := time.Now()
 	messages := q.Server.Messages(q.Name)
@@ -43,7 +43,7 @@ func (q *SQSMetricsPublisher) Publish(m SamplesByMetric, sent int) {
 	m.Add("ApproximateNumberOfMessagesVisible", now, float64(len(messages)-inFlight))
 	m.Add("NumberOfMessagesSent", now, float64(sent-q.sent))
 
-	// A message that SQS moves itself counts neither as deleted nor as sent.
+	// A message that SQS itself moves to the dead-letter queue is not counted as either deleted or sent.
 	dead := q.Server.Messages(q.DeadLetters)
 	moved := 0
 	for _, deadLetter := range dead {

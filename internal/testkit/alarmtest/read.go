@@ -11,12 +11,12 @@ import (
 	"time"
 )
 
-// ReadTerraformAlarms returns the CloudWatch alarms in one file of ops/deploy/terraform, by resource name. A test can
-// then check that the alarms that users deploy would fire in a simulated incident.
-// Variables have their defaults.
+// ReadTerraformAlarms returns the CloudWatch alarms defined in a file in ops/deploy/terraform, keyed by resource name,
+// so that a test can check whether they would fire in a simulated incident. Variables take their default values, and
+// resources named in skip are omitted.
 //
-// It reads the layout of terraform fmt, and is no full parser. So each argument that decides when an alarm fires must
-// be a literal or a variable. Resources that are named in skip are left out.
+// It is not a full HCL parser and relies on the layout that terraform fmt produces. Every argument that affects when an
+// alarm fires must be a literal or a variable.
 func ReadTerraformAlarms(t *testing.T, file string, skip ...string) map[string]Alarm {
 	t.Helper()
 	r := terraformAlarmParser{t: t, defaults: map[string]string{}}
@@ -39,7 +39,7 @@ func ReadTerraformAlarms(t *testing.T, file string, skip ...string) map[string]A
 // An hclBlock is a file, a resource, or a block inside a resource.
 type hclBlock struct {
 	header, name string
-	arguments    map[string]string // each with the first line of its value
+	arguments    map[string]string // maps each argument's name to the first line of its value
 	blocks       []*hclBlock
 }
 
@@ -52,7 +52,7 @@ var (
 func parseHCLFile(t *testing.T, file string) *hclBlock {
 	t.Helper()
 	up := "."
-	for range 6 { // A test runs in the folder of its package.
+	for range 6 { // Tests run in their package's directory, so search upward for the repository root.
 		text, err := fs.ReadFile(os.DirFS(up), "ops/deploy/terraform/"+file)
 		if err == nil {
 			return parseHCL(string(text))
@@ -63,14 +63,14 @@ func parseHCLFile(t *testing.T, file string) *hclBlock {
 	return nil
 }
 
-// parseHCL tells from a line's indentation which block it belongs to.
+// parseHCL parses text into blocks, using indentation to determine which block each line belongs to.
 func parseHCL(text string) *hclBlock {
 	open := []*hclBlock{{arguments: map[string]string{}}}
 	for line := range strings.Lines(text) {
 		depth := (len(line) - len(strings.TrimLeft(line, " "))) / 2
 		line = strings.TrimSpace(line)
 		if line == "" || depth >= len(open) {
-			continue // A deeper line continues a value.
+			continue // A line that is indented further is part of a multi-line value.
 		}
 		open = open[:depth+1]
 		if m := argumentLine.FindStringSubmatch(line); m != nil {
@@ -134,7 +134,7 @@ func (p terraformAlarmParser) addQuery(a *Alarm, id string, b *hclBlock) {
 	a.Queries[id] = q
 }
 
-// substituteVariableDefaults returns an argument with the defaults in place of the variables.
+// substituteVariableDefaults returns the value of an argument with each variable replaced by its default.
 func (p terraformAlarmParser) substituteVariableDefaults(b *hclBlock, argument string) string {
 	return variablePattern.ReplaceAllStringFunc(b.arguments[argument], func(name string) string {
 		return p.defaults[strings.Trim(name, "${}")]

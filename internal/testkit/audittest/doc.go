@@ -1,2 +1,2 @@
-// Package audittest holds the tests that every table of audit entries must pass.
+// Package audittest provides the conformance tests that every audit table implementation must pass.
 package audittest

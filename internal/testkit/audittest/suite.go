@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A TableUnderTest is an audit table, which keeps the history of each operation for operators. Every backend runs this
-// suite, so that tools can read them all alike. Dropped returns the markers of gaps, where entries were lost.
+// A TableUnderTest is an audit table, which stores each operation's history for operators. Every backend must pass this
+// suite so that tools can read them all the same way. Dropped returns the markers that show where entries were lost.
 type TableUnderTest interface {
 	audit.Sink
 	audit.Reader
@@ -137,7 +137,7 @@ func CheckOutcomesQuery(t *testing.T, table interface {
 	list, outcomes := SampleEntries(NthOperationKey(1), 240), []audit.Entry{}
 	for i := range list {
 		e := &list[i]
-		e.Time = time.Now().UTC().Truncate(time.Hour).Add(time.Duration(i/3-100) * time.Second) // Some times are equal.
+		e.Time = time.Now().UTC().Truncate(time.Hour).Add(time.Duration(i/3-100) * time.Second) // Timestamps repeat.
 		e.From = "retryable"
 		e.To = []string{"in_progress", "completed", "retryable", "unknown", "in_progress", "terminated"}[i%6]
 		e.Reason = "\x00"
@@ -174,7 +174,7 @@ func NthOperationKey(i int) dedupe.Key {
 	return dedupe.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprint("jane-", i)}
 }
 
-// SampleEntries returns n entries of one operation, a second apart.
+// SampleEntries returns n audit entries for the given key, one second apart.
 func SampleEntries(key dedupe.Key, n int) []audit.Entry {
 	list := make([]audit.Entry, n)
 	for i := range list {
@@ -186,7 +186,8 @@ func SampleEntries(key dedupe.Key, n int) []audit.Entry {
 	return list
 }
 
-// RunAuditedOperations runs operations whose trail goes into a table, and closes the trail.
+// RunAuditedOperations runs the given number of operations with an audit trail that writes to table, and then closes
+// the trail.
 func RunAuditedOperations(t *testing.T, table TableUnderTest, operations int) {
 	t.Helper()
 	trail, err := audit.New(table, audit.Config{})
@@ -219,7 +220,7 @@ func WantHistory(t *testing.T, table TableUnderTest, key dedupe.Key) {
 	}
 }
 
-// WantEntriesInOrder checks that got holds the first n of [SampleEntries].
+// WantEntriesInOrder checks that got holds the first n entries from [SampleEntries], in order.
 func WantEntriesInOrder(t *testing.T, got []audit.Entry, err error, n int) {
 	t.Helper()
 	if err != nil || len(got) != n {
@@ -240,7 +241,8 @@ func MustAppend(t *testing.T, table TableUnderTest, entries ...audit.Entry) {
 	}
 }
 
-// WantEntryOperators checks whom each entry in the history of operation 1 names, as its operator and its caller.
+// WantEntryOperators checks who is named in each history entry of operation 1. Each element of want is an entry's
+// Operator and Caller, concatenated.
 func WantEntryOperators(t *testing.T, table TableUnderTest, want ...string) {
 	t.Helper()
 	entries, err := audit.History(t.Context(), table, NthOperationKey(1))

@@ -2,7 +2,7 @@ package basetest
 
 import "testing"
 
-// Must ends the test on an error.
+// Must fails the test immediately if err is not nil.
 func Must(tb testing.TB, err error) {
 	tb.Helper()
 	if err != nil {
@@ -10,7 +10,7 @@ func Must(tb testing.TB, err error) {
 	}
 }
 
-// WantEqual reports a difference.
+// WantEqual reports a test error if got differs from want.
 func WantEqual[T comparable](tb testing.TB, what string, got, want T) {
 	tb.Helper()
 	if got != want {

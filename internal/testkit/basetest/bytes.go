@@ -6,15 +6,15 @@ import (
 	"sync"
 )
 
-// IncompressibleBytes returns n bytes that cannot be compressed, for tests of a size limit that applies after
-// compression. They are the same each time.
+// IncompressibleBytes returns n bytes that cannot be compressed, for testing size limits that apply after compression.
+// The result is deterministic.
 func IncompressibleBytes(n int) []byte {
 	b := make([]byte, n)
 	_, _ = rand.NewChaCha8([32]byte{1}).Read(b) // never fails
 	return b
 }
 
-// SyncBuffer is a buffer that a test can read while other goroutines write to it, as they do to a log.
+// SyncBuffer is a buffer that a test can read while other goroutines write to it, for example to capture logs.
 type SyncBuffer struct {
 	mu  sync.Mutex
 	buf bytes.Buffer

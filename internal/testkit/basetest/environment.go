@@ -7,13 +7,14 @@ import (
 	"testing"
 )
 
-// SetIsolatedAWSEnv leaves the SDK nothing but vars: no profile, no files and no metadata service.
+// SetIsolatedAWSEnv makes vars the AWS SDK's only configuration for the duration of the test. It unsets all other AWS_
+// variables and disables the shared config files and the instance metadata service.
 func SetIsolatedAWSEnv(t *testing.T, vars map[string]string) {
 	t.Helper()
 	for _, pair := range os.Environ() {
 		if name, _, _ := strings.Cut(pair, "="); strings.HasPrefix(name, "AWS_") {
-			t.Setenv(name, "") // It restores the variable when the test ends.
-			// The SDK tells an empty endpoint variable from a missing one.
+			t.Setenv(name, "") // Setenv restores the original value when the test ends.
+			// Unset it too, because the SDK treats an empty endpoint variable differently from an unset one.
 			if err := os.Unsetenv(name); err != nil {
 				t.Fatal(err)
 			}

@@ -5,8 +5,8 @@ import (
 	"runtime/debug"
 )
 
-// ReduceGC saves time by collecting the tests' small heap less often. Benchmarks keep Go's default.
-// Call it from TestMain.
+// ReduceGC speeds up tests, whose heaps are small, by running the garbage collector less often. It has no effect when
+// benchmarks are running. Call it from TestMain.
 func ReduceGC() {
 	if flag.Parse(); flag.Lookup("test.bench").Value.String() == "" {
 		debug.SetGCPercent(400)

@@ -2,5 +2,5 @@
 
 package basetest
 
-// Long reports whether the tests were built with the tag long, as they are each night.
+// Long reports whether the tests were built with the "long" build tag, as they are in nightly runs.
 const Long = false

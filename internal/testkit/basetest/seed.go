@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// FirstSeed returns a randomized test's first seed. Seeds start at 0, so every run sees the same inputs. Set
-// CLAIMONCE_SEED to start elsewhere, as the nightly jobs do. FirstSeed then logs how to repeat the test.
+// FirstSeed returns the first seed for a randomized test. The default is 0, so every run sees the same inputs. Set
+// CLAIMONCE_SEED to override it, as the nightly jobs do; FirstSeed then logs how to reproduce the run.
 func FirstSeed(tb testing.TB) uint64 {
 	tb.Helper()
 	text := os.Getenv("CLAIMONCE_SEED")
@@ -23,7 +23,7 @@ func FirstSeed(tb testing.TB) uint64 {
 	return seed
 }
 
-// SeedCount returns few in an everyday run, and many if CLAIMONCE_SEED is set.
+// SeedCount returns the number of seeds to test: many if CLAIMONCE_SEED is set, and few otherwise.
 func SeedCount(few, many uint64) uint64 {
 	if os.Getenv("CLAIMONCE_SEED") == "" {
 		return few

@@ -2,8 +2,8 @@ package basetest
 
 import "testing"
 
-// Exhaustive reports whether searches and simulations use their largest bounds. The race detector would make those
-// take hours.
+// Exhaustive reports whether searches and simulations use their largest bounds. It is false under the race detector,
+// which would make such runs take hours.
 const Exhaustive = Long && !Race
 
 // UsualOrExhaustive returns exhaustive in an [Exhaustive] run, and usual otherwise.
@@ -14,7 +14,7 @@ func UsualOrExhaustive[T any](usual, exhaustive T) T {
 	return usual
 }
 
-// CI fails a skipped test unless its message has this prefix. Keep it the same as in .ci/lib/tally.py.
+// CI treats a skipped test as a failure unless its message has this prefix. Keep it in sync with .ci/lib/tally.py.
 const nightly = "left to the nightly run: "
 
 // SkipIfShort skips a slow test under -short.
@@ -25,7 +25,8 @@ func SkipIfShort(tb testing.TB) {
 	}
 }
 
-// SkipUnlessLong acts like the build tag long, for a test whose file is needed by other tests too.
+// SkipUnlessLong skips the test unless the "long" build tag is set. Use it when the test's file cannot carry the tag
+// because other tests depend on that file.
 func SkipUnlessLong(tb testing.TB) {
 	tb.Helper()
 	if !Long {
@@ -33,7 +34,7 @@ func SkipUnlessLong(tb testing.TB) {
 	}
 }
 
-// SkipToJob skips a test that cannot run here, and names the nightly job of .ci/run that runs it.
+// SkipToJob skips a test that cannot run in this environment. The message names the nightly .ci/run job that runs it.
 func SkipToJob(tb testing.TB, job, reason string) {
 	tb.Helper()
 	tb.Skip(nightly + reason + "; run bash .ci/run " + job)

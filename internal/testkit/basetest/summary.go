@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// AddSummaryLine adds a line to the file that CLAIMONCE_SUMMARY_TABLE names. CI prints that file after its long fault
-// tests, to show their figures in one place. AddSummaryLine does nothing if that is unset, or if the test has failed.
+// AddSummaryLine appends a line to the file named by CLAIMONCE_SUMMARY_TABLE. CI prints that file after the long fault
+// tests to show their results in one place. AddSummaryLine does nothing if the variable is unset or the test failed.
 func AddSummaryLine(tb testing.TB, format string, args ...any) {
 	tb.Helper()
 	if !tb.Failed() {
@@ -15,7 +15,8 @@ func AddSummaryLine(tb testing.TB, format string, args ...any) {
 	}
 }
 
-// AddSummaryTable logs whole lines, and adds them to that file even if the test has failed.
+// AddSummaryTable logs text, which must end in a newline, and appends it to the summary file. Unlike [AddSummaryLine],
+// it does so even if the test failed.
 func AddSummaryTable(tb testing.TB, text string) {
 	tb.Helper()
 	tb.Log("\n" + text)

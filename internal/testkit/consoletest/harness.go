@@ -1,4 +1,4 @@
-// Package consoletest holds the fixtures of all tests that use the console.
+// Package consoletest provides shared fixtures for tests that use the web console.
 package consoletest
 
 import (
@@ -26,17 +26,17 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// AllPermissions is every permission.
+// AllPermissions grants every console permission.
 const AllPermissions = console.View | console.ViewResults | console.ViewBodies | console.Decide | console.Redrive
 
-// CompleteAllLabel is the suggestion that completes an operation with steps.
+// CompleteAllLabel is the label of the suggested action that marks an entire multi-step operation as completed.
 const CompleteAllLabel = "The whole operation is done, so skip its remaining steps, database writes and messages"
 
-// ErrDown is the error of a part that a test has broken.
+// ErrDown is the error that a fake returns during a simulated outage.
 var ErrDown = errors.New("the server is down")
 
-// A Harness is the operators' web console on an in-memory store, dead-letter queue and audit trail. These count their
-// calls and can be made to fail, so a test can check what a page costs, and how it handles an outage.
+// A Harness is a web console backed by an in-memory store, dead-letter queue and audit trail. These fakes count their
+// calls and can be made to fail, so a test can check how many calls a page makes and how it handles an outage.
 type Harness struct {
 	Console *console.Console
 	Config  console.Config
@@ -46,7 +46,7 @@ type Harness struct {
 	t       testing.TB
 }
 
-// New builds a harness without records.
+// New returns a Harness with an empty store.
 func New(t testing.TB, changes ...func(*console.Config)) *Harness {
 	h := &Harness{t: t, Store: &CountingStore{Store: memstore.New()}, Trail: &CountingAuditTrail{}}
 	client, err := dedupe.NewClient(h.Store, dedupe.Config{
@@ -87,10 +87,10 @@ func authenticate(r *http.Request) (console.User, error) {
 	return p, nil
 }
 
-// RefundKey returns a refund's key.
+// RefundKey returns the key of the refund with the given ID.
 func RefundKey(id string) dedupe.Key { return dedupe.Key{Operation: "refund", ID: id} }
 
-// RunRefund runs a refund that begins a step, and then returns the result "IBAN-DE89" or the failure.
+// RunRefund runs a single-step refund. The step fails with failure if it is not nil, and otherwise returns "IBAN-DE89".
 func (h *Harness) RunRefund(id string, failure error) {
 	_, _ = dedupe.Do(h.t.Context(), h.Config.Client.Dedupe, RefundKey(id), []byte("{}"),
 		dedupetest.RecoveryWithoutLookups(),
@@ -108,14 +108,15 @@ func (h *Harness) AddUnknownRefunds(ids ...string) {
 	}
 }
 
-// LoadRecord reads a refund's record, uncounted.
+// LoadRecord returns a refund's record, bypassing the store's call counters.
 func (h *Harness) LoadRecord(id string) store.Record {
 	rec, err := h.Store.Store.Load(h.t.Context(), RefundKey(id))
 	basetest.Must(h.t, err)
 	return rec
 }
 
-// EditRecord stores a changed record with a new revision, uncounted. Changing its key makes a copy.
+// EditRecord applies change to a refund's record and stores it with a new revision, bypassing the call counters. If
+// change modifies the key, the result is stored as a copy.
 func (h *Harness) EditRecord(id string, change func(*store.Record)) {
 	rec := h.LoadRecord(id)
 	rec.Revision += "2"
@@ -125,7 +126,7 @@ func (h *Harness) EditRecord(id string, change func(*store.Record)) {
 	basetest.Must(h.t, err)
 }
 
-// WantState checks the state of refunds.
+// WantState checks that each of the given refunds is in the state want.
 func (h *Harness) WantState(want store.State, ids ...string) {
 	h.t.Helper()
 	for _, id := range ids {
@@ -133,14 +134,14 @@ func (h *Harness) WantState(want store.State, ids ...string) {
 	}
 }
 
-// A CountingAuditTrail counts the console's entries.
+// A CountingAuditTrail is an in-memory audit trail that counts the console's appends and reads.
 type CountingAuditTrail struct {
 	audit.Memory
 	Appends atomic.Int64
-	Reads   atomic.Int64            // of outcomes
-	Down    bool                    // fails those reads
+	Reads   atomic.Int64            // number of calls to Outcomes
+	Down    bool                    // makes Outcomes return ErrDown
 	Details bool                    // like [audit.Config.IncludeDetails]
-	Before  func(audit.Entry) error // may fail or delay an append
+	Before  func(audit.Entry) error // if set, runs before each append and can fail or delay it
 }
 
 // Append implements [audit.Sink].
@@ -163,7 +164,7 @@ func (t *CountingAuditTrail) Outcomes(ctx context.Context, since time.Time, limi
 	return t.Memory.Outcomes(ctx, since, limit)
 }
 
-// A CountingStore counts calls, and fails them on demand.
+// A CountingStore is an in-memory store that counts calls and can be made to fail them.
 type CountingStore struct {
 	*memstore.Store
 	Loads, Writes, AttentionLists, Scans atomic.Int64
@@ -171,7 +172,7 @@ type CountingStore struct {
 	LoadErr, ListErr, RelayErr           error
 	ListTime                             time.Duration // how long each page of a list takes
 	EmptyPages                           int           // how many pages a scan reads before it reaches the records
-	Records                              int64         // that Size reports; default 100 million
+	Records                              int64         // record count that Size reports; default 100 million
 }
 
 // Describe implements [store.Store].
@@ -191,7 +192,7 @@ func (s *CountingStore) Load(ctx context.Context, key dedupe.Key) (store.Record,
 	return s.Store.Load(ctx, key)
 }
 
-// CompareAndSwap counts the writes that succeed.
+// CompareAndSwap implements [store.Store]. Only successful writes are counted.
 func (s *CountingStore) CompareAndSwap(
 	ctx context.Context, key dedupe.Key, e store.Precondition, next store.Record,
 ) (store.Record, error) {
@@ -202,7 +203,7 @@ func (s *CountingStore) CompareAndSwap(
 	return rec, err
 }
 
-// List serves [store.Capabilities].
+// List implements the List function of [store.Capabilities].
 func (s *CountingStore) List(ctx context.Context, q store.Query) (store.Page, error) {
 	switch {
 	case q.Full:
@@ -237,20 +238,22 @@ func (s *CountingStore) listFullRecords(q store.Query) store.Page {
 	return store.Page{Records: slices.Collect(s.All())}
 }
 
-// Size pretends that the table is large.
+// Size reports a fake table size, which is large unless Records is set.
 func (s *CountingStore) Size(context.Context) (store.TableSize, error) {
 	return store.TableSize{Records: cmp.Or(s.Records, 100_000_000)}, nil
 }
 
-// A ThreeStepPayout has the steps reserve, transfer and notify. After a declined transfer, it has the step unreserve.
+// A ThreeStepPayout is an operation with the steps "reserve", "transfer" and "notify". If the transfer is declined, it
+// runs "unreserve" instead of "notify".
 type ThreeStepPayout struct {
 	Dedupe   *dedupe.Client
 	Key      dedupe.Key
 	Recovery dedupe.Recovery
 }
 
-// RunOnce runs the payout once, and returns its calls of providers. bank is the error that the transfer returns.
-// A step's id is its name with "_1". The amount is a label that needs escaping.
+// RunOnce makes one attempt at the payout and returns the provider calls that it made. bank is the error for the
+// transfer step to return. Each step's provider ID is its name followed by "_1". The operation has an "amount" label
+// that needs HTML escaping.
 func (p ThreeStepPayout) RunOnce(ctx context.Context, bank error) string {
 	var calls []string
 	handler := func(ctx context.Context, op *dedupe.Operation) (string, error) {
@@ -273,12 +276,12 @@ func (p ThreeStepPayout) RunOnce(ctx context.Context, bank error) string {
 		return step("notify", transfer, nil)
 	}
 	labels := dedupe.Labels(map[string]string{"amount": "12.50 <b>EUR"})
-	_, _ = dedupe.Do(ctx, p.Dedupe, p.Key, []byte("{}"), p.Recovery, handler, labels) // The record has the outcome.
+	_, _ = dedupe.Do(ctx, p.Dedupe, p.Key, []byte("{}"), p.Recovery, handler, labels) // Tests check the record.
 	return strings.Join(calls, " ")
 }
 
-// LongestLoopStepName returns the longest name that an iteration of a loop can have.
-// It needs escaping in a shell, in HTML and in JSON.
+// LongestLoopStepName returns a step name of the maximum length for iteration n of a loop. The name contains characters
+// that need escaping in a shell, in HTML and in JSON.
 func LongestLoopStepName(n int) string {
 	item := fmt.Sprintf(`%02d,"a"/'b'<i>&$x\`, n)
 	return strings.Repeat("p", 64) + "/" + item + strings.Repeat("9", 128-len(item))
