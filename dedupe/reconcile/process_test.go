@@ -25,7 +25,7 @@ import (
 // The maximum latency is measured from the lease's expiry or the owner's last write, whichever is later.
 func TestTheLookupWaitsForTheMaxLatency(t *testing.T) {
 	t.Parallel()
-	for name, late := range map[string]time.Duration{"crash": 0, "owner writes after a lease period": 61 * time.Second} {
+	for name, late := range map[string]time.Duration{"crash": 0, "late write by the owner": 61 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {

@@ -152,7 +152,7 @@ func TestAResolutionIsNotLost(t *testing.T) {
 				c, err := newTestReconciler(t, client, by,
 					with(func(c *config) { c.Observe = w.observe })).RunOnce(t.Context())
 				if err != nil || c.Completed != 1 || c.Errors+c.Discarded != 0 || b.lookups() != 1 {
-					t.Errorf("got %+v, %v after %d lookups; want 1 record completed after 1 lookup", c, err, b.lookups())
+					t.Errorf("got %+v, %v after %d lookups; want 1 completed record and 1 lookup", c, err, b.lookups())
 				}
 			})
 		})

@@ -132,7 +132,7 @@ func TestFaultyResultStorageStoresNothingInClear(t *testing.T) {
 	client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), cfg)
 	rec := completing(t, client, dedupe.Result{Body: []byte("secret")}, func(*dedupe.Operation) {})
 	if rec.Result.Omitted != store.OmittedStorageFailed || rec.Result.Body != nil {
-		t.Errorf("got %+v, want the body left out", rec.Result)
+		t.Errorf("got %+v, want the body omitted", rec.Result)
 	}
 }
 
@@ -163,12 +163,12 @@ func TestWhatWasSealedOpensForItsOwnKeyAlone(t *testing.T) {
 		}
 		again, err := c.Seal(t.Context(), place, []byte(plain), []byte(place.ID))
 		if err != nil || bytes.Equal(sealed, again) {
-			t.Errorf("sealed twice to the same bytes (%v), want another nonce each time", err)
+			t.Errorf("second Seal failed (%v) or returned the same ciphertext, want a fresh nonce each time", err)
 		}
 		other := place
 		other.ID = "2"
 		if _, err := c.Open(t.Context(), other, sealed, []byte(other.ID)); err == nil {
-			t.Errorf("opened for another record")
+			t.Errorf("Open accepted ciphertext that was sealed for a different record")
 		}
 		codec := mustCodec(t, "a", map[string][]byte{"a": a, "b": b})
 		got, err := codec.Open(t.Context(), place, sealed, []byte(place.ID))
@@ -177,7 +177,7 @@ func TestWhatWasSealedOpensForItsOwnKeyAlone(t *testing.T) {
 		}
 		_, err = mustCodec(t, "a", map[string][]byte{"a": a}).Open(t.Context(), place, sealed, []byte(place.ID))
 		if err == nil || !strings.Contains(err.Error(), `"b"`) {
-			t.Errorf("without the key: got %v, want its id", err)
+			t.Errorf("without the key: got %v, want an error that includes the key ID", err)
 		}
 	}
 }
@@ -194,10 +194,10 @@ func TestWhatWasChangedDoesNotOpen(t *testing.T) {
 		changed := bytes.Clone(sealed)
 		changed[i] ^= 3 // In the key ID, this turns "a" into "b".
 		if _, err := c.Open(t.Context(), place, changed, []byte(place.ID)); err == nil {
-			t.Errorf("byte %d was changed, and it opened", i)
+			t.Errorf("Open succeeded after byte %d was modified", i)
 		}
 		if _, err := c.Open(t.Context(), place, sealed[:i], []byte(place.ID)); err == nil {
-			t.Errorf("the first %d bytes opened", i)
+			t.Errorf("Open accepted ciphertext truncated to %d bytes", i)
 		}
 	}
 }

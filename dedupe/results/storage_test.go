@@ -30,7 +30,7 @@ func TestResultsComeBackAsTheyWere(t *testing.T) {
 	for name, body := range map[string][]byte{
 		"none": nil, "empty": {}, "small": []byte(`{"id":1}`), "random": random(900),
 		"compressible": zeros, "not compressible": []byte(incompressible(1500)),
-		"larger than a record holds": []byte(incompressible(9000)),
+		"too large for a record": []byte(incompressible(9000)),
 	} {
 		for _, sealed := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, sealed %v", name, sealed), func(t *testing.T) {
@@ -49,21 +49,21 @@ func TestResultsComeBackAsTheyWere(t *testing.T) {
 				got := replayedResult(t, client, rec)
 				if !bytes.Equal(got.Body, body) || (got.Body == nil) != (body == nil) ||
 					got.Status != 201 || got.Headers["Location"] != "/1" || got.Encoding != "" {
-					t.Errorf("got %d bytes, %+v, want the %d that were returned", len(got.Body), got, len(body))
+					t.Errorf("got %d bytes, %+v, want the original %d bytes", len(got.Body), got, len(body))
 				}
 				stored := reg.Get(key).Result
 				if len(stored.Body) > 2000 || (stored.Blob != "") != (len(body) == 9000) {
 					t.Errorf("the record holds %d bytes, blob %q", len(stored.Body), stored.Blob)
 				}
 				if name == "compressible" && len(stored.Body) > 100 {
-					t.Errorf("stored %d bytes of 5,000 zeros", len(stored.Body))
+					t.Errorf("5,000 zeros were stored as %d bytes, want at most 100", len(stored.Body))
 				}
 				if name == "random" && strings.Contains(stored.Encoding, "gzip") {
-					t.Error("compressed although that makes it no smaller")
+					t.Error("the body was compressed even though that saves no space")
 				}
 				if sealed && len(body) > 0 &&
 					(bytes.Equal(stored.Body, body) || !strings.HasSuffix(stored.Encoding, "xor")) {
-					t.Errorf("the record holds it as it was: %q", stored.Encoding)
+					t.Errorf("the body was stored unencrypted, with encoding %q", stored.Encoding)
 				}
 			})
 		}
@@ -111,7 +111,7 @@ func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
 				got := replayedResult(t, client, rec)
 				if got.Omitted != c.want || got.Status != 201 ||
 					len(got.Body) > 0 || len(reg.Get(key).Result.Body) > 0 {
-					t.Errorf("got %+v, want it left out as %s", got, c.want)
+					t.Errorf("got %+v, want the body omitted with reason %s", got, c.want)
 				}
 			})
 		})
@@ -130,10 +130,11 @@ func TestBlobPutIsRepeated(t *testing.T) {
 		body := []byte(incompressible(1000))
 		rec := completing(t, client, dedupe.Result{Body: body})
 		if got := replayedResult(t, client, rec); !bytes.Equal(got.Body, body) || b.Puts != 3 || len(b.Data) != 1 {
-			t.Errorf("%d puts of %d blobs, got back %d bytes", b.Puts, len(b.Data), len(got.Body))
+			t.Errorf("got %d puts, %d blobs and a %d-byte body; want 3, 1 and the original body",
+				b.Puts, len(b.Data), len(got.Body))
 		}
 		if expires := b.Expires[rec.Result.Blob]; !expires.After(rec.ExpiresAt) {
-			t.Errorf("the blob expires %v, its record %v", expires, rec.ExpiresAt)
+			t.Errorf("blob expires at %v, want later than its record (%v)", expires, rec.ExpiresAt)
 		}
 	})
 }
@@ -149,7 +150,7 @@ func TestBlobIsKeptAsLongAsTheKeyTTLKeepsItsRecord(t *testing.T) {
 			})
 			rec := completing(t, client, dedupe.Result{Body: []byte(incompressible(1000))})
 			if got, stored := b.Expires[rec.Result.Blob]; !stored || !got.Equal(want) {
-				t.Errorf("a key TTL of %v: got the expiry %v, want %v", keyTTL, got, want)
+				t.Errorf("key TTL %v: blob expires at %v, want %v", keyTTL, got, want)
 			}
 		}
 	})
@@ -167,19 +168,19 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 		want  string
 		most  time.Duration
 	}{
-		"a rotation": {
+		"credential rotation": {
 			20 * time.Second, fmt.Errorf("%w: ExpiredToken", dedupe.ErrMisconfigured), false, "", 30 * time.Second,
 		},
-		"throttled for a time": {20 * time.Second, errStore, false, "", 30 * time.Second},
+		"briefly throttled": {20 * time.Second, errStore, false, "", 30 * time.Second},
 		"rejected permanently": {
 			time.Hour, fmt.Errorf("%w: AccessDenied", dedupe.ErrMisconfigured), false, store.OmittedStorageFailed,
 			30 * time.Second,
 		},
-		"throttled while it stops": {300 * time.Millisecond, errStore, true, "", 2500 * time.Millisecond},
-		"throttled, and the end came": {
+		"throttled during shutdown": {300 * time.Millisecond, errStore, true, "", 2500 * time.Millisecond},
+		"throttled past the shutdown deadline": {
 			20 * time.Second, errStore, true, store.OmittedStorageFailed, 2500 * time.Millisecond,
 		},
-		"too large for it": {
+		"too large for the blob store": {
 			time.Hour, fmt.Errorf("%w: EntityTooLarge", store.ErrTooLarge), false, store.OmittedTooLarge, 0,
 		},
 	} {
@@ -227,7 +228,7 @@ func TestBlobTrouble(t *testing.T) {
 	rec := completing(t, client, dedupe.Result{Status: 201, Body: []byte(incompressible(1000))})
 	plain := newClient(t, reg, byMode["rerun"], dedupe.Config{})
 	if _, err := engine.FromClient(plain).ReplayResult(t.Context(), rec); !errors.Is(err, dedupe.ErrMisconfigured) {
-		t.Errorf("without a blob store: got %v, want that it is missing", err)
+		t.Errorf("without a blob store: got %v, want ErrMisconfigured", err)
 	}
 	b.DownErr = errStore
 	if _, err := engine.FromClient(client).ReplayResult(t.Context(), rec); !errors.Is(err, errStore) {
@@ -240,13 +241,13 @@ func TestBlobTrouble(t *testing.T) {
 	}
 	delete(b.Data, rec.Result.Blob)
 	if got := replayedResult(t, client, rec); !got.Unavailable || len(got.Body) > 0 {
-		t.Errorf("gone: got %+v, want unavailable", got)
+		t.Errorf("missing blob: got %+v, want unavailable", got)
 	}
 	reply, err := dedupetest.Do(t.Context(), client, key, []byte(`"x"`),
 		func(context.Context, *dedupe.Operation) (string, error) { return "", nil })
 	_ = reply
 	if !errors.Is(err, dedupe.ErrKeyReuse) {
-		t.Errorf("another request: got %v, want a mismatch whatever became of the blob", err)
+		t.Errorf("different request: got %v, want ErrKeyReuse even though the blob is missing", err)
 	}
 }
 
@@ -264,24 +265,24 @@ func TestSealedNeedsItsCodec(t *testing.T) {
 		})
 		_, err := engine.FromClient(client).ReplayResult(t.Context(), rec)
 		if !errors.Is(err, dedupe.ErrMisconfigured) || !strings.Contains(fmt.Sprint(err), `"xor"`) {
-			t.Errorf("%s: got %v, want that the codec xor is missing", name, err)
+			t.Errorf("%s: got %v, want ErrMisconfigured naming the xor codec", name, err)
 		}
 	}
 	if _, err := results.New(results.Config{Codec: named("gzip")}); err == nil {
-		t.Error("a codec called gzip is accepted")
+		t.Error("New accepted a codec named gzip")
 	}
 	rec.Result.Encoding, rec.Result.Size = "gzip", 4
 	compressing := dedupe.Config{Results: newResultStorage(t, results.Config{})}
 	reader := engine.FromClient(newClient(t, reg, dedupe.AtLeastOnce(), compressing))
 	if _, err := reader.ReplayResult(t.Context(), rec); err == nil {
-		t.Error("what is no gzip is replayed")
+		t.Error("ReplayResult accepted invalid gzip data")
 	}
 	client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), compressing)
 	rec = completing(t, client, dedupe.Result{Body: make([]byte, 5000)})
 	for _, size := range []int{4999, 5001} {
 		rec.Result.Size = size
 		if _, err := engine.FromClient(client).ReplayResult(t.Context(), rec); err == nil {
-			t.Errorf("5,000 bytes are replayed as %d", size)
+			t.Errorf("ReplayResult accepted a 5,000-byte body with a recorded size of %d", size)
 		}
 	}
 }
@@ -324,7 +325,7 @@ func TestReplayPolicies(t *testing.T) {
 		"never": {
 			replay(store.ReplayNever), fresh, map[time.Duration]string{0: "(not_replayable)"}, false,
 		},
-		"a policy that is none": {replay("nevr"), fresh, map[time.Duration]string{0: "(not_replayable)"}, false},
+		"invalid policy": {replay("nevr"), fresh, map[time.Duration]string{0: "(not_replayable)"}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -372,7 +373,7 @@ func TestRegenerateFails(t *testing.T) {
 		})
 		rec := completing(t, client, dedupe.Result{Body: []byte("url")}, replay(store.ReplayRegenerated))
 		if _, err := engine.FromClient(client).ReplayResult(t.Context(), rec); err == nil {
-			t.Errorf("%s: no error", name)
+			t.Errorf("%s: ReplayResult succeeded, want an error", name)
 		}
 		wantOutcome(t, claim(t, client, bodyA), outcome.Skipped)
 	}
@@ -385,7 +386,7 @@ func TestCompletionSurvivesWhatKeepsResults(t *testing.T) {
 		"waits for its context": func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() },
 		"hangs":                 func(ctx context.Context) error { <-time.After(time.Hour); return nil },
 		"panics":                func(context.Context) error { panic("boom") },
-		"ends its goroutine":    func(context.Context) error { runtime.Goexit(); return nil },
+		"calls Goexit":          func(context.Context) error { runtime.Goexit(); return nil },
 		"fails":                 func(context.Context) error { return errors.New("no disk") },
 	} {
 		for what, cfg := range map[string]dedupe.Config{
@@ -403,12 +404,12 @@ func TestCompletionSurvivesWhatKeepsResults(t *testing.T) {
 						dedupe.Result{Status: 201, Body: []byte("a body of more than ten bytes")})
 					took := time.Since(began)
 					if rec.Result.Omitted == "" || rec.Result.Status != 201 || took > time.Minute {
-						t.Errorf("completed after %v with %+v; want it soon, without its body", took, rec.Result)
+						t.Errorf("completed after %v with %+v; want completion within 1m and no body", took, rec.Result)
 					}
 					before := reg.Get(key).Revision
 					time.Sleep(2 * time.Hour)
 					if reg.Get(key).Revision != before {
-						t.Error("a renewal was left behind")
+						t.Error("the lease was still being renewed after completion")
 					}
 				})
 			})
@@ -455,16 +456,16 @@ func TestWhatHangsIsBounded(t *testing.T) {
 		for i := range 200 {
 			if got := omitted(fmt.Sprint("large-", i),
 				"a body of more than ten bytes"); got != store.OmittedStorageFailed {
-				t.Fatalf("%d: omitted %q, want it not kept", i, got)
+				t.Fatalf("result %d: Omitted = %q, want OmittedStorageFailed", i, got)
 			}
 		}
 		if got := omitted("small", "small"); got != "" || most.Load() > 64 {
-			t.Errorf("a small one is omitted as %q, and %d hang; want it kept, and at most 64", got, most.Load())
+			t.Errorf("small result: Omitted = %q with %d hung calls, want empty and at most 64", got, most.Load())
 		}
 		close(responds)
 		synctest.Wait()
 		if got := omitted("large", "a body of more than ten bytes"); got != "" {
-			t.Errorf("once it responds: omitted %q, want it kept", got)
+			t.Errorf("after the blob store recovered: Omitted = %q, want empty", got)
 		}
 	})
 }
@@ -495,7 +496,7 @@ func TestResolutionSurvivesWhatKeepsResults(t *testing.T) {
 			t.Error(err)
 		}
 		if rec := reg.Get(key); rec.State != store.StateCompleted || rec.Result.Omitted == "" || ctx.Err() != nil {
-			t.Errorf("got %v with %+v, want completed without a body, in time", rec.State, rec.Result)
+			t.Errorf("got %v with %+v, want completed without a body before the deadline", rec.State, rec.Result)
 		}
 	})
 }

@@ -125,7 +125,7 @@ func (h *harness) rejectWhile(key kmsg.Key, rejecting func() bool) {
 func (h *harness) wantSent(ids ...string) {
 	h.t.Helper()
 	if !slices.Equal(h.sent, ids) {
-		h.t.Errorf("got the emails %q, want %q", h.sent, ids)
+		h.t.Errorf("sent emails %q, want %q", h.sent, ids)
 	}
 }
 
@@ -134,7 +134,7 @@ func (h *harness) wantCommitted(partition int32, want int64) {
 	offsets, err := kadm.NewClient(h.client).FetchOffsets(h.t.Context(), group)
 	h.must(err)
 	if got, _ := offsets.Lookup(topic, partition); max(got.At, 0) != want {
-		h.t.Errorf("partition %d: got the committed offset %d, want %d", partition, got.At, want)
+		h.t.Errorf("partition %d: committed offset is %d, want %d", partition, got.At, want)
 	}
 }
 
@@ -153,7 +153,7 @@ func (h *harness) wantDeadLetters(want int) {
 	}
 	for _, r := range got {
 		if len(r.Value) == 0 || len(r.Headers) != 1 || len(r.Headers[0].Value) == 0 {
-			h.t.Errorf("got the dead letter %q with %q, want a value and a reason", r.Value, r.Headers)
+			h.t.Errorf("got dead letter %q with headers %q, want a value and a reason", r.Value, r.Headers)
 		}
 	}
 }

@@ -118,7 +118,7 @@ func TestNewOwnerGoesOnSoonAfterTheLastOneHasSent(t *testing.T) {
 		owners.Wait()
 		h.wantSent("a")
 		if took := time.Since(start); took > 5*time.Second {
-			h.t.Errorf("got a stall of %v, want at most 5s", took)
+			h.t.Errorf("stalled for %v, want at most 5s", took)
 		}
 	})
 }
@@ -143,7 +143,7 @@ func TestRebalancesKeepOrderAndSendEachEmailOnce(t *testing.T) {
 		for i, want := range partitions {
 			got := slices.DeleteFunc(slices.Clone(h.sent), func(id string) bool { return !slices.Contains(want, id) })
 			if !slices.Equal(got, want) {
-				h.t.Errorf("got the emails %q, want %q", got, want)
+				h.t.Errorf("sent emails %q, want %q", got, want)
 			}
 			h.wantCommitted(int32(i), 6)
 		}

@@ -11,7 +11,7 @@ func outputOf(t *testing.T, args ...string) string {
 	var out strings.Builder
 	synctest.Test(t, func(t *testing.T) {
 		if err := run(t.Context(), args, &out); err != nil {
-			t.Fatalf("got %v after the output\n%s", err, &out)
+			t.Fatalf("run failed: %v; output:\n%s", err, &out)
 		}
 	})
 	return out.String()

@@ -18,7 +18,7 @@ func TestManifestFitsARestrictedNamespaceAndLimitsMemory(t *testing.T) {
 		"seccompProfile: {type: RuntimeDefault}", "limits: {memory: ",
 	} {
 		if !strings.Contains(string(manifest), want) {
-			t.Errorf("worker.yaml lacks %q", want)
+			t.Errorf("worker.yaml does not contain %q", want)
 		}
 	}
 }

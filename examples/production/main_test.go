@@ -75,10 +75,10 @@ func TestWorker(t *testing.T) {
 	close(finish)
 	must(t, <-ended)
 	if !finished.Load() {
-		t.Error("SIGTERM cut the running handler off")
+		t.Error("SIGTERM interrupted the running handler")
 	}
 	if !traced.Load() {
-		t.Error("the collector got no span with the handler's error")
+		t.Error("the collector did not receive a span with the handler's error")
 	}
 }
 

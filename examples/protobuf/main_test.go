@@ -36,16 +36,16 @@ func TestRetryIsRecognisedByItsValues(t *testing.T) {
 		compareBytes bool
 		deadFor      string
 	}{
-		"the map in another order":    {second: slices.Concat(head, cups, tea)},
-		"the fields in another order": {second: slices.Concat(tea, cups, head)},
-		"a field of a newer schema":   {second: slices.Concat(head, tea, cups, newField)},
-		"another quantity":            {second: slices.Concat(head, moreTea, cups), deadFor: deadletter.KeyReuse},
-		"another address": {
+		"reordered map entries":     {second: slices.Concat(head, cups, tea)},
+		"reordered fields":          {second: slices.Concat(tea, cups, head)},
+		"field from a newer schema": {second: slices.Concat(head, tea, cups, newField)},
+		"different quantity":        {second: slices.Concat(head, moreTea, cups), deadFor: deadletter.KeyReuse},
+		"different address": {
 			second: slices.Concat(head, tea, cups, elsewhere), deadFor: deadletter.KeyReuse,
 		},
-		"no Protobuf": {second: []byte{0xff}, deadFor: deadletter.MalformedBody},
-		"no id":       {second: tea, deadFor: deadletter.MissingKey},
-		"without Compare, a true retry": {
+		"invalid Protobuf": {second: []byte{0xff}, deadFor: deadletter.MalformedBody},
+		"missing ID":       {second: tea, deadFor: deadletter.MissingKey},
+		"genuine retry without FingerprintInput": {
 			second: slices.Concat(head, cups, tea), compareBytes: true, deadFor: deadletter.KeyReuse,
 		},
 	} {
@@ -58,7 +58,7 @@ func TestRetryIsRecognisedByItsValues(t *testing.T) {
 			w.Run(cfg, consumertest.Message("", slices.Concat(head, tea, cups)), consumertest.Message("", c.second))
 			first, second := w.Outcomes[0], w.Outcomes[1]
 			if first.Runs != 1 || second.Runs != 0 || second.Reason != c.deadFor {
-				t.Errorf("got %+v and %+v, want one run, and then the reason %q", first, second, c.deadFor)
+				t.Errorf("got %+v and %+v, want one run, then a duplicate with reason %q", first, second, c.deadFor)
 			}
 		})
 	}

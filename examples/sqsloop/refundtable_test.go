@@ -33,7 +33,7 @@ func TestOldDuplicateIsFound(t *testing.T) {
 			time.Sleep(365 * 24 * time.Hour) // The record expires.
 		}
 		if got := own.row("order-1"); len(paidUnder) != 1 || got != (row{paidUnder[0], "re_1"}) {
-			t.Errorf("got payments under %q and the row %+v, want one payment, with its key and id", paidUnder, got)
+			t.Errorf("got payment keys %q and row %+v, want one payment and a row with its key and ID", paidUnder, got)
 		}
 	})
 }

@@ -32,7 +32,7 @@ func TestKilledKafkaWorkersPayOnce(t *testing.T) {
 	checkBundled(t, again)
 	if again.HandlerRuns > 2*5 {
 		t.Errorf(
-			"handler runs of a worker that is started again: got %d, want at most 10, of the two exhausted operations",
+			"restarted worker ran the handler %d times, want at most 10 (for the two exhausted operations)",
 			again.HandlerRuns)
 	}
 }
@@ -64,7 +64,7 @@ func killPaying(t *testing.T, bin string, env []string, journal string, args ...
 	for payments(t, journal) < before+100 {
 		select {
 		case err := <-over:
-			t.Fatalf("the worker ended before it was killed: %v", err)
+			t.Fatalf("the worker exited before it could be killed: %v", err)
 		case <-look.C:
 		}
 	}
@@ -72,7 +72,7 @@ func killPaying(t *testing.T, bin string, env []string, journal string, args ...
 		t.Fatal(err)
 	}
 	if err := <-over; err == nil {
-		t.Log("the worker was done before it was killed")
+		t.Log("the worker finished before it could be killed")
 	}
 }
 

@@ -56,7 +56,7 @@ func TestOutputOfSecondRunReportsNoPayment(t *testing.T) {
 		checkInOrder(t, out, "already paid", " 0  paid", "1144  skipped", "journal has 0.")
 		checkTotalsAddUp(t, out)
 		if strings.Contains(out, "claims the key") || strings.Contains(out, "response is lost") {
-			t.Errorf("the timeline reports events of the first run:\n%s", out)
+			t.Errorf("the timeline reports events from the first run:\n%s", out)
 		}
 	})
 }

@@ -29,7 +29,7 @@ func TestRunPaysFromTheQueueInTheEnvironment(t *testing.T) {
 	stack.Wait()
 	stop()
 	if err := <-ended; err != nil || len(bank.paid) != 1 {
-		t.Errorf("got the error %v and the payments %v, want one payment", err, bank.paid)
+		t.Errorf("got error %v and payments %v, want one payment", err, bank.paid)
 	}
 }
 

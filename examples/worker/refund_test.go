@@ -28,6 +28,6 @@ func TestBankGetsTheWholeRefundOnce(t *testing.T) {
 	var bank recordingBank
 	end := consumertest.New(t).Run(config(&bank, time.Minute), m, m)
 	if end != consumertest.Completed || !slices.Equal(bank.paid, []Refund{refund}) {
-		t.Errorf("got %s with the payments %v, want completed with only %v", end, bank.paid, refund)
+		t.Errorf("got %s with payments %v, want completed with only %v", end, bank.paid, refund)
 	}
 }

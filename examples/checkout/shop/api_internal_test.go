@@ -48,7 +48,7 @@ func TestOrderIsRejectedAfterACrashOfTheAPI(t *testing.T) {
 		order(crashing{records})
 		rec, err := records.Load(t.Context(), store.Key{Tenant: "ann", Operation: operationAccept, ID: "order-1"})
 		if err != nil || rec.State != store.StateInProgress {
-			t.Fatalf("after the crash: got %s and %v, want the claim", rec.State, err)
+			t.Fatalf("after the crash: got %s and %v, want an in-progress record", rec.State, err)
 		}
 		time.Sleep(2 * time.Minute)
 		if got := order(records); !strings.Contains(got, "unknown_item") {

@@ -46,6 +46,6 @@ func TestWrappingTwiceIsWrappingOnce(t *testing.T) {
 	t.Parallel()
 	once := awsclient.NewBufferingHTTPClient(&spy{})
 	if twice := awsclient.NewBufferingHTTPClient(once); twice != once {
-		t.Errorf("got another wrapper around the wrapper")
+		t.Errorf("an already wrapped client was wrapped again")
 	}
 }

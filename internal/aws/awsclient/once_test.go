@@ -21,7 +21,7 @@ func TestOnceTriesAgainUntilItSucceeds(t *testing.T) {
 			return failure
 		})
 		if err := once.EnsureConnected(t.Context()); err == nil || once.IsConnected() {
-			t.Errorf("got %v and done=%t, want the failure", err, once.IsConnected())
+			t.Errorf("got %v and connected=%t, want an error and false", err, once.IsConnected())
 		}
 		failure = nil
 		var burst sync.WaitGroup
@@ -36,10 +36,10 @@ func TestOnceTriesAgainUntilItSucceeds(t *testing.T) {
 		hurried, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		if err := once.EnsureConnected(hurried); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v, want the end of the caller's context", err)
+			t.Errorf("got %v, want context.DeadlineExceeded", err)
 		}
 		if burst.Wait(); calls != 2 || !once.IsConnected() {
-			t.Errorf("got %d calls and done=%t, want one more call for the whole burst", calls, once.IsConnected())
+			t.Errorf("got %d calls and connected=%t, want 2 and true", calls, once.IsConnected())
 		}
 	})
 }

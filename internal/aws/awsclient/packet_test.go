@@ -58,7 +58,7 @@ func TestASmallRequestIsSentAtOnce(t *testing.T) {
 	}
 	_ = resp.Body.Close()
 	if n := writes.Load(); n != 1 {
-		t.Errorf("sent in %d pieces, want one", n)
+		t.Errorf("request was sent in %d writes, want 1", n)
 	}
 	if !body.closed.Load() {
 		t.Error("the caller's body was not closed")

@@ -33,7 +33,7 @@ func TestHalfAResponseIsNone(t *testing.T) {
 		_ = resp.Body.Close()
 	}
 	if !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Errorf("got %v, want an error of the call", err)
+		t.Errorf("got %v, want io.ErrUnexpectedEOF from Do", err)
 	}
 	resp, err = get(strings.NewReader("a whole response"))
 	if err != nil {

@@ -28,7 +28,7 @@ func TestExplanationHasItsNamesAndOrder(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	if got := dlqmeta.AttributesFor(queue.Settlement{}); len(got) > 0 {
-		t.Errorf("got %v for an empty settlement, want no attribute", got)
+		t.Errorf("got %v for an empty settlement, want no attributes", got)
 	}
 }
 

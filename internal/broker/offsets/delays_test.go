@@ -25,7 +25,7 @@ func TestDelaysFitAndNeverEndEarly(t *testing.T) {
 		_, got := offsets.DecodeMetadata(text, topic, base)
 		for i := range c.n {
 			if late := got.DueAt(base+2*i, time.Time{}).Sub(due(i)); late < 0 || late > c.late || len(text) > c.limit {
-				t.Fatalf("got record %d late by %v in %d characters, want %+v", i, late, len(text), c)
+				t.Fatalf("record %d is %v late with %d bytes of metadata, want within %+v", i, late, len(text), c)
 			}
 		}
 		_, moved := offsets.DecodeMetadata(text, topic, base+1)

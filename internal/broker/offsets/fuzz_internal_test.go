@@ -44,12 +44,12 @@ func (o *owner) poll() {
 	switch r := o.log.at(o.next); o.tracker.Add(o.next, r.epoch) {
 	case Process:
 		if r.forwarded {
-			o.t.Fatalf("%d is delivered again, and was forwarded", o.next)
+			o.t.Fatalf("offset %d was redelivered after being forwarded", o.next)
 		}
 		o.open = append(o.open, o.next)
 	case Skip:
 		if !r.done {
-			o.t.Fatalf("%d is passed over, and nobody has done it", o.next)
+			o.t.Fatalf("offset %d was skipped but never processed", o.next)
 		}
 	}
 	o.next++
@@ -66,7 +66,7 @@ func (o *owner) finish(i int) {
 	before := o.tracker.MetadataUsage(4096)
 	o.tracker.markOffsetDone(o.open[i], forwarded)
 	if after := o.tracker.MetadataUsage(4096); !forwarded && after > before {
-		o.t.Fatalf("the ack of %d fills the commit from %v to %v", o.open[i], before, after)
+		o.t.Fatalf("acking offset %d increased metadata usage from %v to %v", o.open[i], before, after)
 	}
 	o.open = append(o.open[:i], o.open[i+1:]...)
 }
@@ -76,7 +76,7 @@ func (o *owner) committed() int64 {
 	base, _, _ := o.tracker.CommitOffset()
 	for ; o.from < base; o.from++ {
 		if r := o.log.at(o.from); !r.gone && !r.done {
-			o.t.Fatalf("the position is %d, and %d is not done", base, o.from)
+			o.t.Fatalf("commit offset is %d, but offset %d is not done", base, o.from)
 		}
 	}
 	return base
@@ -130,7 +130,7 @@ func FuzzHandOver(f *testing.F) {
 			o.finish(0)
 		}
 		if base := o.committed(); base != o.next && o.tracker.NextOffset() > base {
-			t.Fatalf("all is done, and the position is %d, want %d", base, o.next)
+			t.Fatalf("all records are done, but the commit offset is %d, want %d", base, o.next)
 		}
 	})
 }

@@ -68,7 +68,7 @@ func TestReportCountsAStuckPayout(t *testing.T) {
 	withHarness(t, scenario{search: searchIsDown, fault: lostRequest}, func(t *testing.T, h harness) {
 		h.requestAndWork()
 		if got, err := h.report(t.Context()); got != (report{Payouts: 1, Lost: 1, Unknown: 1}) {
-			t.Errorf("got %+v and %v, want one lost and unknown payout", got, err)
+			t.Errorf("got %+v and %v, want one payout, counted as both lost and unknown", got, err)
 		}
 	})
 }

@@ -102,14 +102,14 @@ func must(t *testing.T, err error) {
 func wantError(t *testing.T, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
-		t.Fatalf("got the error %v, want %v", got, want)
+		t.Fatalf("got error %v, want %v", got, want)
 	}
 }
 
 func wantErrorText(t *testing.T, got error, want string) {
 	t.Helper()
 	if got == nil || !strings.Contains(got.Error(), want) {
-		t.Fatalf("got the error %v, want one with %q", got, want)
+		t.Fatalf("got error %v, want one containing %q", got, want)
 	}
 }
 

@@ -40,7 +40,7 @@ func TestPollEndsAPayoutWithoutAWebhookEvenAfterTheWindow(t *testing.T) {
 		h.poll()
 		h.want(state{status: pay.Paid, try: 1, transfers: 1})
 		if open, err := h.app.Table.ListOpen(t.Context()); len(open) != 0 || err != nil {
-			t.Errorf("got the open payouts %v and %v, want none", open, err)
+			t.Errorf("got open payouts %v and error %v, want none", open, err)
 		}
 	})
 }
