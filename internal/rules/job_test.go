@@ -57,7 +57,7 @@ func TestOnlyAJobThatNothingElseHasRunIsUnlistedAndExpires(t *testing.T) {
 		"a permanent error":      {events: []rules.Event{jobClaim("m1"), rules.FailPermanently{Owner: "own"}}},
 		"an outage":              {events: []rules.Event{jobClaim("m1"), outage}},
 		"an unknown outcome":     {[]rules.Event{jobClaim("m1"), rules.MarkUnknown{Owner: "own"}}, true},
-		"a payment before":       {slices.Concat(payment, exhausting), true},
+		"a job after a payment":  {slices.Concat(payment, exhausting), true},
 		"a payment in between":   {slices.Concat(job, payment, exhausting), true},
 		"a payment in an outage": {[]rules.Event{jobClaim("m1"), outage, paymentClaim(), outage}, true},
 	} {
@@ -65,7 +65,8 @@ func TestOnlyAJobThatNothingElseHasRunIsUnlistedAndExpires(t *testing.T) {
 			t.Parallel()
 			rec := lastDecision(t, startState{}.rules(), c.events...).Next
 			if rec.MayNeedAttention() != c.listed || rec.ExpiresAt.IsZero() != c.listed {
-				t.Errorf("got %+v and the expiry %v, want listed: %t", rec.Attention, rec.ExpiresAt, c.listed)
+				t.Errorf("got attention %+v and expiry %v, want flagged for attention and no expiry: %t",
+					rec.Attention, rec.ExpiresAt, c.listed)
 			}
 		})
 	}
@@ -76,7 +77,7 @@ func TestPermanentErrorOfAJobStopsOnlyItsOwnMessage(t *testing.T) {
 	failure := rules.FailPermanently{Owner: "own", MessageID: "m1"}
 	for id, want := range map[string]outcome.Outcome{"m1": outcome.Exhausted, "redriven": outcome.Claimed} {
 		if got := lastDecision(t, startState{}.rules(), jobClaim("m1"), failure, jobClaim(id)).Outcome; got != want {
-			t.Errorf("the message %s: got %s, want %s", id, got, want)
+			t.Errorf("message %s: got %s, want %s", id, got, want)
 		}
 	}
 }
@@ -87,10 +88,10 @@ func TestUnlimitedAttemptsAreOnlyForAJobThatNothingElseHasRun(t *testing.T) {
 	limits.UnlimitedJobAttempts = true
 	job := lastDecision(t, limits, failedAttempts(jobClaim("m1"), 2*maxAttempts)...)
 	if job.Next.Retry.Attempt != 2*maxAttempts || limits.IsLastAttempt(job.Next, false, noon) {
-		t.Errorf("got %s after %d attempts, want a job that goes on", job.Outcome, job.Next.Retry.Attempt)
+		t.Errorf("got %s after %d attempts, want the job to keep retrying", job.Outcome, job.Next.Retry.Attempt)
 	}
 	deployed := append(failedAttempts(paymentClaim(), 1), failedAttempts(jobClaim("m1"), maxAttempts-1)...)
 	if got := lastDecision(t, limits, deployed...).Outcome; got != outcome.Exhausted {
-		t.Errorf("after a payment: got %s, want exhausted", got)
+		t.Errorf("job after an attempt by a payment handler: got %s, want exhausted", got)
 	}
 }

@@ -55,7 +55,7 @@ func TestRetryIsAllowedOnlyAfterMaxLatency(t *testing.T) {
 		for _, retry := range retries {
 			d := startState{}.rules().Apply(c.rec, retry, due)
 			if d.Outcome != outcome.NotAllowed || !d.RetryAt.Equal(due) {
-				t.Errorf("%s, %s: got %s until %v, want a refusal until %v",
+				t.Errorf("%s, %s: got %s until %v, want a rejection until %v",
 					name, retry.Name(), d.Outcome, d.RetryAt, due)
 			}
 			next := written(t, c.rec, retry, due.Add(time.Millisecond))
@@ -72,7 +72,8 @@ func TestEarlyTerminationNeedsAttentionUntilTheOutcomeIsKnown(t *testing.T) {
 	stopped := written(t, callUnderLookup(t), terminate, early)
 	if !stopped.Terminal() || !stopped.HasUnknownOutcome() ||
 		!stopped.MayNeedAttention() || !stopped.ExpiresAt.IsZero() {
-		t.Fatalf("got %+v, want it ended, in doubt, listed and kept", stopped)
+		t.Fatalf("got %+v, want a terminal record that has an unknown outcome, needs attention and never expires",
+			stopped)
 	}
 	if d := (startState{}).rules().Apply(stopped, terminate, early); d.Write {
 		t.Errorf("a second early termination: got %+v, want no write", d.Next)
@@ -85,15 +86,15 @@ func TestEarlyTerminationNeedsAttentionUntilTheOutcomeIsKnown(t *testing.T) {
 		at    time.Time
 		want  rules.State
 	}{
-		"not found in time":     {terminate, in(time.Hour), rules.StateTerminated},
-		"found":                 {operatorSays(store.StateCompleted), early, rules.StateCompleted},
-		"its step is found":     {found, early, rules.StatePartial},
-		"its worker reports it": {rules.MarkUnknown{Owner: "own", StepOutcomes: paid}, early, rules.StatePartial},
+		"not found after waiting": {terminate, in(time.Hour), rules.StateTerminated},
+		"found":                   {operatorSays(store.StateCompleted), early, rules.StateCompleted},
+		"step found":              {found, early, rules.StatePartial},
+		"worker reports the step": {rules.MarkUnknown{Owner: "own", StepOutcomes: paid}, early, rules.StatePartial},
 	} {
 		next := written(t, stopped, c.event, c.at)
 		if rules.StateOf(next, c.at) != c.want || next.HasUnknownOutcome() ||
 			next.MayNeedAttention() || next.ExpiresAt.IsZero() {
-			t.Errorf("%s: got %+v, want it %s, off the list and expiring", name, next, c.want)
+			t.Errorf("%s: got %+v, want a %s record that expires and does not need attention", name, next, c.want)
 		}
 	}
 }
@@ -105,7 +106,7 @@ func TestReconcilerDoesNotWaitForTheStoredMaxLatency(t *testing.T) {
 	retry := written(t, leased, rules.Resolve{Token: "rec", To: store.StateRetryable}, early)
 	corrected := rules.Claim{Owner: "new", Fingerprint: requestA, HandlerKind: store.HandlerCall, MaxLatency: lease}
 	if got := written(t, retry, corrected, early).Recovery.MaxLatency; got != lease {
-		t.Errorf("the next claim stored %v, want its own %v", got, lease)
+		t.Errorf("the next claim stored MaxLatency %v, want its configured value %v", got, lease)
 	}
 }
 
@@ -129,12 +130,12 @@ func TestWhoMayCorrectTheStoredMaxLatency(t *testing.T) {
 		event  rules.BeginReconcile
 		writes bool
 	}{
-		"an older process raises": {timedOut, rules.BeginReconcile{MaxLatency: time.Hour, RunningSince: older}, true},
-		"a newer process lowers":  {timedOut, rules.BeginReconcile{MaxLatency: lease, RunningSince: newer}, true},
-		"an older process lowers": {timedOut, rules.BeginReconcile{MaxLatency: lease, RunningSince: older}, false},
-		"the same, once stored":   {timedOut, rules.BeginReconcile{MaxLatency: maxLatency + time.Microsecond}, false},
-		"another group":           {timedOut, rules.BeginReconcile{MaxLatency: time.Hour, ReconcileGroup: "b"}, false},
-		"its owner is alive":      {running, rules.BeginReconcile{MaxLatency: time.Hour}, false},
+		"older process raises it": {timedOut, rules.BeginReconcile{MaxLatency: time.Hour, RunningSince: older}, true},
+		"newer process lowers it": {timedOut, rules.BeginReconcile{MaxLatency: lease, RunningSince: newer}, true},
+		"older process lowers it": {timedOut, rules.BeginReconcile{MaxLatency: lease, RunningSince: older}, false},
+		"equal after truncation":  {timedOut, rules.BeginReconcile{MaxLatency: maxLatency + time.Microsecond}, false},
+		"different group":         {timedOut, rules.BeginReconcile{MaxLatency: time.Hour, ReconcileGroup: "b"}, false},
+		"owner is still alive":    {running, rules.BeginReconcile{MaxLatency: time.Hour}, false},
 	} {
 		if d := (startState{}).rules().Apply(c.rec, c.event, newer); d.Write != c.writes {
 			t.Errorf("%s: got %s (%v), want a write: %v", name, d.Outcome, d.Err(), c.writes)

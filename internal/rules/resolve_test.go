@@ -28,9 +28,9 @@ func TestBeginReconcileRejectsWhatIsNotToBeReconciled(t *testing.T) {
 			engine.ReconcileOptions{Lease: time.Minute})
 		switch taken := mapStore.Get(key).Reconcile.Owner != s.rec.Reconcile.Owner; {
 		case taken && (err != nil || c == nil || c.Record.State != store.StateUnknown):
-			t.Errorf("%s: taken, but got %v, %v", s.name, c, err)
+			t.Errorf("%s: the lease was acquired, but BeginReconcile returned %v, %v", s.name, c, err)
 		case !taken && (!errors.Is(err, sentinel.ErrNotAllowed) || c != nil):
-			t.Errorf("%s: not taken, but got %v, %v", s.name, c, err)
+			t.Errorf("%s: the lease was not acquired, but BeginReconcile returned %v, %v", s.name, c, err)
 		}
 	}
 }
@@ -41,8 +41,8 @@ func TestNextLookupAt(t *testing.T) {
 	for name, c := range map[string]struct {
 		locked, wrote, want time.Duration
 	}{
-		"doubted in its lease": {50 * time.Second, 10 * time.Second, 80 * time.Second},
-		"doubted late":         {50 * time.Second, 70 * time.Second, 100 * time.Second},
+		"marked unknown during the lease": {50 * time.Second, 10 * time.Second, 80 * time.Second},
+		"marked unknown after the lease":  {50 * time.Second, 70 * time.Second, 100 * time.Second},
 	} {
 		taken := with(unknown(store.NoRerun), func(r *store.Record) {
 			r.Lease.LockedUntil, r.Lease.HeartbeatAt = in(c.locked), in(c.wrote)
@@ -62,25 +62,25 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	deduper := newClient(t, mapStore, byMode["no_rerun"], cfg)
 	ctx := t.Context()
 	for name, err := range map[string]error{
-		"resolve without who": second(triage.ResolveOutcome(ctx, deduper,
+		"resolve without an operator": second(triage.ResolveOutcome(ctx, deduper,
 			loadRecord(ctx, deduper, key), "", "looked", store.StateRetryable, nil)),
-		"resolve without why": second(triage.ResolveOutcome(ctx, deduper,
+		"resolve without a reason": second(triage.ResolveOutcome(ctx, deduper,
 			loadRecord(ctx, deduper, key), "ann", "", store.StateRetryable, nil)),
-		"override without who": second(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
+		"override without an operator": second(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
 			rules.OperatorOverride{
 				Action: rules.ActionAllowRetry, Reason: "looked",
 			})),
-		"override without why": second(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
+		"override without a reason": second(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
 			rules.OperatorOverride{
 				Action: rules.ActionAllowRetry, Operator: "ann",
 			})),
 	} {
 		if err == nil || errors.Is(err, sentinel.ErrNotAllowed) {
-			t.Errorf("%s: got %v, want an error that asks for it", name, err)
+			t.Errorf("%s: got %v, want an error about the missing field", name, err)
 		}
 	}
 	if _, swaps := mapStore.TakeCallCounts(); swaps+len(seen) > 0 {
-		t.Errorf("%d writes and %d observations of incomplete decisions", swaps, len(seen))
+		t.Errorf("incomplete decisions caused %d writes and %d observed transitions, want none", swaps, len(seen))
 	}
 	if _, err := triage.ResolveOutcome(ctx, deduper, loadRecord(ctx, deduper, key),
 		"ann", "phoned", store.StateRetryable, nil); err != nil {
@@ -98,13 +98,13 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	}
 	if len(seen) != 3 || seen[0].Operator != "ann" || seen[0].Reason != "phoned" ||
 		seen[1].Operator != "bob" || seen[2].Operator != "eve" {
-		t.Errorf("observed %+v; want who and why", seen)
+		t.Errorf("observed %+v, want three transitions with their operator and reason", seen)
 	}
 	err := second(triage.ResolveOutcome(ctx, deduper, loadRecord(ctx, deduper, key), "ann", "again",
 		store.StateRetryable,
 		nil))
 	if !errors.Is(err, sentinel.ErrNotAllowed) || seen[3].Outcome != outcome.NotAllowed || seen[3].Err != nil {
-		t.Errorf("a rejection is an outcome, not a failure of the store: %+v", seen[3])
+		t.Errorf("observed %+v, want the rejection reported as NotAllowed rather than as a store error", seen[3])
 	}
 }
 
@@ -122,7 +122,7 @@ func TestLateCompletionReportsAnEffectButCausesNoneAfterAnEnd(t *testing.T) {
 		{Owner: "w", CommitsTx: true}, {Owner: "w", Result: sends, StepOutcomes: paid},
 	} {
 		if d := r.Apply(resolved, late, later); d.Write || d.Outcome != outcome.Lost || d.Incident == 0 {
-			t.Errorf("%+v after resolve: got %v with the incident %v, want lost and an incident",
+			t.Errorf("%+v after resolve: got %v with incident %v, want lost and an incident",
 				late, d.Outcome, d.Incident)
 		}
 	}
@@ -130,14 +130,14 @@ func TestLateCompletionReportsAnEffectButCausesNoneAfterAnEnd(t *testing.T) {
 		report rules.Complete
 		want   store.State
 	}{
-		"a report":       {rules.Complete{}, store.StateCompleted},
+		"plain success":  {rules.Complete{}, store.StateCompleted},
 		"a transaction":  {rules.Complete{CommitsTx: true}, store.StateTerminated},
 		"a message":      {rules.Complete{Result: sends}, store.StateTerminated},
 		"a late payment": {rules.Complete{CommitsTx: true, Result: sends, StepOutcomes: paid}, store.StateCompleted},
 	} {
 		c.report.Owner = "w"
 		if d := r.Apply(ended, c.report, later); d.Next.State != c.want || d.Incident == 0 {
-			t.Errorf("%s: got %s with the incident %v, want %s and an incident", name, d.Next.State, d.Incident, c.want)
+			t.Errorf("%s: got %s with incident %v, want %s and an incident", name, d.Next.State, d.Incident, c.want)
 		}
 	}
 }
@@ -152,6 +152,6 @@ func TestResolvedCallKeepsTheProvidersIDWithoutARecordedStep(t *testing.T) {
 	paid := rules.Resolve{To: store.StateCompleted, Operator: "ann", ProviderID: "re_91"}
 	steps := r.Apply(crashed, paid, now.Add(time.Hour)).Next.Steps
 	if len(steps) != 1 || steps[0].Name != key.Operation || steps[0].ProviderID != "re_91" {
-		t.Errorf("got %+v, want the operation's step with the id re_91", steps)
+		t.Errorf("got %+v, want one step, named after the operation, with provider ID re_91", steps)
 	}
 }

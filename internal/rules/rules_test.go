@@ -79,7 +79,7 @@ func wants(t *testing.T) map[string]map[string]string {
 			}
 		}
 		if r.like != "" && all[r.like] == nil {
-			t.Errorf("%s: there is no row %q above it", r.name, r.like)
+			t.Errorf("%s: inherits from row %q, which is not defined earlier in the table", r.name, r.like)
 		}
 		for e, want := range all[r.like] {
 			if _, own := mine[e]; !own {
@@ -108,11 +108,11 @@ func TestStepCells(t *testing.T) {
 				}
 				if !d.Write {
 					if diff := testdiff.Diff(*d.Next, before); diff != "" {
-						t.Errorf("%s: nothing is written, but Next differs %s", e.name, diff)
+						t.Errorf("%s: Next differs from the input although Write is false %s", e.name, diff)
 					}
 				}
 				if diff := testdiff.Diff(s.rec, before); diff != "" {
-					t.Errorf("%s: Step changed its input %s", e.name, diff)
+					t.Errorf("%s: Apply modified its input %s", e.name, diff)
 				}
 			}
 		})
@@ -135,18 +135,18 @@ func TestStepTableIsComplete(t *testing.T) {
 		}
 		for e := range events {
 			if _, ok := cells[e]; !ok {
-				t.Errorf("start state %q says nothing of %q", s.name, e)
+				t.Errorf("start state %q has no cell for event %q", s.name, e)
 			}
 		}
 		for e := range cells {
 			if !events[e] {
-				t.Errorf("start state %q speaks of %q, which is no event", s.name, e)
+				t.Errorf("start state %q has a cell for undefined event %q", s.name, e)
 			}
 		}
 		delete(expected, s.name)
 	}
 	for _, name := range slices.Sorted(maps.Keys(expected)) {
-		t.Errorf("row %q belongs to no start state", name)
+		t.Errorf("row %q does not match any start state", name)
 	}
 }
 
@@ -158,7 +158,7 @@ func TestStepTableRepeatsNothing(t *testing.T) {
 		for _, c := range r.cells {
 			for _, e := range c.expand() {
 				if r.like != "" && expected[r.like][e] == c.want {
-					t.Errorf("%s: %q is as in %q; leave it out", r.name, e, r.like)
+					t.Errorf("%s: cell %q is the same as the one inherited from %q; remove it", r.name, e, r.like)
 				}
 			}
 		}
@@ -196,20 +196,22 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 				previewed := policy.After
 				if now, err := mapStore.Load(t.Context(), rec.Key); err != nil || now.State != s.rec.State ||
 					now.Revision != "r1" && s.rec.State != store.StateAbsent {
-					t.Fatalf("%s, %s: got %+v, %v after looking ahead, want nothing written",
+					t.Fatalf("%s, %s: got %+v, %v after the preview, want the record unchanged",
 						s.name, verb, now, err)
 				}
 				done, err := client.Decide(t.Context(), rec, dec)
 				if (err == nil) != (ferr == nil) ||
 					err != nil && (err.Error() != ferr.Error() || !errors.Is(ferr, sentinel.ErrNotAllowed)) {
-					t.Errorf("%s, %s: previewed %v, done %v", s.name, verb, ferr, err)
+					t.Errorf("%s, %s: the preview returned error %v, but the decision returned %v",
+						s.name, verb, ferr, err)
 				}
 				if err != nil {
 					continue
 				}
 				if previewed.State != done.State || !previewed.ExpiresAt.Equal(done.ExpiresAt) ||
 					previewed.Attention.Reasons != done.Attention.Reasons {
-					t.Errorf("%s, %s: previewed %+v, done %+v", s.name, verb, previewed, done)
+					t.Errorf("%s, %s: the preview showed %+v, but the decision produced %+v",
+						s.name, verb, previewed, done)
 				}
 			}
 		}
@@ -264,14 +266,14 @@ func TestEveryDisallowedEventSaysWhy(t *testing.T) {
 				_, why, ok := strings.Cut(err.Error(), sentinel.ErrNotAllowed.Error())
 				_, why, also := strings.Cut(why, ": ")
 				if !ok || !also || len(why) < 10 {
-					t.Errorf("%s, %s: the error %q does not say why", s.name, name, err)
+					t.Errorf("%s, %s: error %q does not include a reason", s.name, name, err)
 				}
 				says[why] = true
 			})
 		}
 	}
 	if len(says) < 8 {
-		t.Errorf("only %d reasons are told apart: %q", len(says), slices.Sorted(maps.Keys(says)))
+		t.Errorf("got only %d distinct rejection reasons: %q", len(says), slices.Sorted(maps.Keys(says)))
 	}
 }
 
@@ -293,27 +295,27 @@ func TestDisallowedEventsSayWhatToDo(t *testing.T) {
 		decide string
 		want   string
 	}{
-		"nothing is stored":    {store.Record{Key: key}, "resolve to completed", "nothing is stored"},
-		"another reconciler's": {taken, "begin_reconcile", "reconciler holds the lease until 2000-01-01T00:01:05Z"},
-		"alive":                {inProgress(running), "begin_reconcile", "presumed alive until 2000-01-01T00:00:15Z"},
-		"alive, by an operator": {
+		"nothing is stored":   {store.Record{Key: key}, "resolve to completed", "nothing is stored"},
+		"already reconciling": {taken, "begin_reconcile", "reconciler holds the lease until 2000-01-01T00:01:05Z"},
+		"owner alive":         {inProgress(running), "begin_reconcile", "presumed alive until 2000-01-01T00:00:15Z"},
+		"owner alive, operator override": {
 			inProgress(running), "override: allow-retry", "presumed alive until 2000-01-01T00:00:15Z",
 		},
 		"may run again":      {inProgress(over), "begin_reconcile", "the next delivery of its message"},
 		"retryable":          {retryable(), "begin_reconcile", "waiting for its message until"},
-		"retryable, listed":  {with(retryable(), exhausted), "begin_reconcile", "send its message again"},
-		"retryable again":    {retryable(), "resolve to retryable", "already retryable"},
+		"attempts exhausted": {with(retryable(), exhausted), "begin_reconcile", "send its message again"},
+		"retryable twice":    {retryable(), "resolve to retryable", "already retryable"},
 		"completed":          {completed(), "begin_reconcile", "the outcome is already known"},
 		"terminal, resolved": {completed(), "resolve to terminated", "the operation is completed and never runs again"},
-		"no resolution": {
+		"invalid target state": {
 			unknown(store.NoRerun), "resolve to unknown", "completed, failed, terminated or retryable, not unknown",
 		},
 		"completed, retried": {completed(), "override: allow-retry", "a new key would cause a second effect"},
 		"imported, retried":  {importedAs(store.StateCompleted), "override: allow-retry", "terminate it first"},
 		"terminated twice":   {terminated(), "resolve to terminated", "only if an operator allows a retry"},
-		"failed by hand":     {retryable(), "resolve to failed", "an operator can only terminate it"},
+		"failed by operator": {retryable(), "resolve to failed", "an operator can only terminate it"},
 		"nothing to drop":    {completed(), "override: drop-messages", "no unsent messages"},
-		"no action":          {retryable(), "override: invalid", "no such action"},
+		"invalid action":     {retryable(), "override: invalid", "no such action"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -326,7 +328,7 @@ func TestDisallowedEventsSayWhatToDo(t *testing.T) {
 				err := decisions()[c.decide](t.Context(), newClient(t, mapStore, byMode["no_rerun"], dedupe.Config{}),
 					seen)
 				if !errors.Is(err, sentinel.ErrNotAllowed) || !strings.Contains(fmt.Sprint(err), c.want) {
-					t.Errorf("got %v, want it to say %q", err, c.want)
+					t.Errorf("got %v, want ErrNotAllowed containing %q", err, c.want)
 				}
 			})
 		})
@@ -366,7 +368,7 @@ func TestOutcomeNeverFailsForSize(t *testing.T) {
 				}
 				res := ln.Get(key).Result
 				if res.Omitted != store.OmittedTooLarge || res.Status != 201 || len(res.Body) > 0 {
-					t.Errorf("stored %+v, want the status and that the body is omitted", res)
+					t.Errorf("stored %+v, want status 201 with the body omitted as too large", res)
 				}
 			})
 		})

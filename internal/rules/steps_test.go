@@ -27,22 +27,22 @@ type stepTopic struct {
 
 func stepTopics() []stepTopic {
 	return []stepTopic{
-		{"Beginning a step", startStepCases()},
+		{"Starting a step", startStepCases()},
 		{"Ending a step", endCases()},
 		{"Partially completed operations", partialCases()},
-		{"Resolutions for a step", resolveCases()},
+		{"Resolving a step", resolveCases()},
 		{"Overrides", overrideCases()},
-		{"Resolved doubts", doubtCases()},
+		{"Resolved unknown outcomes", doubtCases()},
 		{"Terminating", terminateCases()},
 		{"Labels", labelCases()},
-		{"An unknown outcome that only a key protects", keyCases()},
-		{"Another kind of handler", handlerCases()},
-		{"Who may resolve", reconcileGroupCases()},
-		{"Age", ageCases()},
+		{"Unknown outcomes protected only by a downstream key", keyCases()},
+		{"Changing the kind of handler", handlerCases()},
+		{"Reconcile groups", reconcileGroupCases()},
+		{"Request age", ageCases()},
 		{"Provider outages", outageCases()},
 		{"Repeated crashes", crashCases()},
 		{"Giving up", giveUpCases()},
-		{"What a terminal record keeps", storyCases()},
+		{"History kept in terminal records", storyCases()},
 		{"Imports", importCases()},
 	}
 }
@@ -125,7 +125,7 @@ func step(text string) store.Step {
 	words := append(strings.Fields(text), "")
 	state, ok := store.ParseStepState(words[1])
 	if !ok {
-		panic("no state in the step record " + text)
+		panic("invalid state in step description " + text)
 	}
 	s := store.Step{Name: words[0], StartedAt: ago(time.Minute), State: state}
 	if state == store.StepCompleted {

@@ -40,7 +40,7 @@ func TestStories(t *testing.T) {
 			}
 			prose, blocks := readStory(t, string(text))
 			if len(strings.Fields(prose)) < 20 {
-				t.Error("a story begins with a plain paragraph on what breaks without the rule")
+				t.Error("a story must begin with a paragraph that explains what would break without the rule")
 			}
 			var got string
 			synctest.Test(t, func(t *testing.T) {
@@ -151,7 +151,7 @@ func (h *harness) worker(name string) *worker {
 		return p
 	}
 	if h.policy.Mode == 0 {
-		h.t.Fatal("say `config mode=…` first")
+		h.t.Fatal("the script must run `config mode=…` before it uses a worker")
 	}
 	p := newWorker(h, name)
 	h.workers[name] = p
@@ -190,7 +190,7 @@ func (h *harness) configure(args []string) {
 		case "mode":
 			mode, ok := store.ParseRecoveryMode(value)
 			if !ok {
-				h.t.Fatalf("mode %q", value)
+				h.t.Fatalf("unknown mode %q", value)
 			}
 			h.policy.Mode = mode
 		case "handler":
@@ -208,7 +208,7 @@ func (h *harness) configure(args []string) {
 		case "provider":
 			h.provider.recognizes = value == "recognizes"
 		default:
-			h.t.Fatalf("config has no %q", name)
+			h.t.Fatalf("unknown config option %q", name)
 		}
 	}
 }

@@ -83,7 +83,7 @@ func (w *worker) command(verb string, args []string) {
 	case "begin_reconcile", "resolve", "void", "lookup":
 		w.reconcile(verb, args)
 	default:
-		w.harness.t.Fatalf("no command %q", verb)
+		w.harness.t.Fatalf("unknown command %q", verb)
 	}
 }
 
@@ -97,7 +97,7 @@ func (w *worker) fault(args []string) {
 		"delayed": delayed, "too-large": dedupetest.TooLarge, "repeated-by-sdk": dedupetest.RepeatedBySDK,
 	}[args[0]]
 	if !ok {
-		w.harness.t.Fatalf("no fault %q", args[0])
+		w.harness.t.Fatalf("unknown fault %q", args[0])
 	}
 	n := 1
 	if len(args) > 1 {
@@ -317,5 +317,5 @@ func errorNamed(name string) error {
 	case "unknown":
 		return dedupe.Unknown(err)
 	}
-	return fmt.Errorf("no such return: %s", name)
+	return fmt.Errorf("unknown return value: %s", name)
 }

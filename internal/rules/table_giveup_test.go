@@ -25,12 +25,16 @@ func giveUpCases() []stepCase {
 			givingUp(rules.CauseNotCommitted, "pay not_started"),
 			"applied → failed: steps pay not_started, code given_up",
 		},
-		{"Or after any error outside its steps", marked(), plain, "applied → failed: code given_up"},
-		{"Not while its step is open", marked("pay started"), rejected, "applied → unknown: attention unknown"},
-		{"Not after an attempt in doubt", marked("pay unknown"), rejected, "applied → retryable"},
-		{"Not when it is partially completed", marked(held), rejected, "applied → retryable"},
+		{"A handler gives up after any error outside its steps", marked(), plain, "applied → failed: code given_up"},
 		{
-			"Its last attempt then leaves it to an operator", with(marked(held), attempt(maxAttempts)), rejected,
+			"A handler cannot give up during an unfinished step",
+			marked("pay started"), rejected, "applied → unknown: attention unknown",
+		},
+		{"A handler cannot give up after an unknown outcome", marked("pay unknown"), rejected, "applied → retryable"},
+		{"A handler cannot give up after a completed step", marked(held), rejected, "applied → retryable"},
+		{
+			"A partially completed operation needs attention after its last attempt",
+			with(marked(held), attempt(maxAttempts)), rejected,
 			"exhausted → retryable: attempt 0, attention exhausted",
 		},
 		{
@@ -38,20 +42,23 @@ func giveUpCases() []stepCase {
 			"applied → retryable: doubtful, may expire",
 		},
 		{
-			"So is an earlier one, even with Permanent", with(other, doubtful),
+			"An earlier unknown outcome prevents giving up, even with Permanent", with(other, doubtful),
 			rules.FailPermanently{Owner: "own", GivesUp: true},
 			"exhausted → retryable: attempt 0, attention exhausted",
 		},
 		{
-			"A repeatable job gives up despite an attempt in doubt", job, plain,
+			"A repeatable job gives up despite an unknown outcome", job, plain,
 			"applied → terminated: code job_given_up",
 		},
 		{
-			"Also with Permanent", with(job, doubtful),
+			"A repeatable job gives up with Permanent despite an unknown outcome", with(job, doubtful),
 			rules.FailPermanently{Owner: "own", GivesUp: true},
 			"applied → terminated: code job_given_up, not doubtful",
 		},
-		{"It fails if nothing can have happened", job, rejected, "applied → failed: code given_up"},
+		{
+			"A repeatable job that gives up is marked failed if it cannot have had an effect",
+			job, rejected, "applied → failed: code given_up",
+		},
 	}
 }
 
@@ -69,7 +76,8 @@ func TestRecordSaysThatItWasGivenUp(t *testing.T) {
 		next := startState{}.rules().Apply(new(marked()), c.event, noon).Next
 		if rules.IsGivenUp(next) != c.want || len(next.Reason) > rules.MaxReasonBytes ||
 			!utf8.ValidString(next.Reason) {
-			t.Errorf("%s: got the reason %q, want given up: %t", c.event.Name(), next.Reason, c.want)
+			t.Errorf("%s: got reason %q, want valid UTF-8 within the size limit and IsGivenUp = %t",
+				c.event.Name(), next.Reason, c.want)
 		}
 	}
 }
@@ -85,7 +93,8 @@ func TestLastAttemptIsTheOneThatExhausts(t *testing.T) {
 				release := rules.ReleaseClaim{Owner: "own", Cause: rules.CauseNotCommitted, Unavailable: rejected}
 				d := limits.Apply(&rec, release, noon)
 				if got := limits.IsLastAttempt(&rec, rejected, noon); got != (d.Outcome == outcome.Exhausted) {
-					t.Errorf("attempt %d of %s, unavailable: %t: got %t", n, stepsOf(rec), rejected, got)
+					t.Errorf("attempt %d of %s, unavailable: %t: IsLastAttempt = %t, but Apply disagrees",
+						n, stepsOf(rec), rejected, got)
 				}
 			}
 		}

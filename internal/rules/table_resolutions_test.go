@@ -23,26 +23,30 @@ func resolveCases() []stepCase {
 	const noStep = "not allowed: no step was interrupted"
 	return []stepCase{
 		{
-			"A reconciler's \"happened\" finishes the step, and gives the attempt back",
+			"A reconciler's StepTookEffect completes the step, and the attempt is not counted",
 			paying, happened(notFound, "p1"), paid,
 		},
-		{"So does an operator's", paying, happened(no, "p1"), paid},
+		{"An operator's StepTookEffect completes the step", paying, happened(no, "p1"), paid},
 		{
-			"An operator may also complete a step of a retryable record, which stays listed",
+			"An operator may complete a step of a retryable record, which then needs attention",
 			having(retryable(), held, "pay unknown"), happened(no, "p1"), paid + ", not doubtful, attention unknown",
 		},
-		{"\"Happened\" needs an interrupted step", asked(held), happened(no, "p1"), noStep},
-		{"It cannot complete the operation", paying, happened(operatorResolve(store.StateCompleted), "p1"), noStep},
+		{"StepTookEffect requires an interrupted step", asked(held), happened(no, "p1"), noStep},
 		{
-			"The provider's id is limited", paying, happened(no, strings.Repeat("x", rules.MaxProviderIDBytes+1)),
+			"StepTookEffect cannot complete the whole operation",
+			paying, happened(operatorResolve(store.StateCompleted), "p1"), noStep,
+		},
+		{
+			"The length of a provider ID is limited",
+			paying, happened(no, strings.Repeat("x", rules.MaxProviderIDBytes+1)),
 			"not allowed: the provider's id is longer than 256 bytes",
 		},
 		{
-			"After a lookup, a step that was not found stays in doubt", paying, notFound,
+			"A step that a lookup did not find stays unknown", paying, notFound,
 			"applied → retryable: steps hold completed (h1) + pay unknown, doubt resolved",
 		},
 		{
-			"After a void, it was not started",
+			"A voided step is treated as not started",
 			paying, voided(store.StateRetryable), "applied → retryable: steps hold completed (h1)",
 		},
 		{
@@ -50,35 +54,36 @@ func resolveCases() []stepCase {
 			paying, voided(store.StateFailed), "not allowed: a step has taken effect",
 		},
 		{
-			"An operator can terminate it, and the completed steps stay", paying,
+			"Terminating a partially completed operation keeps its completed steps", paying,
 			operatorResolve(store.StateTerminated),
 			"applied → terminated: steps hold completed (h1) + pay not_started, attention no more",
 		},
 		{
-			"No reconciler takes a step that was rejected after an attempt in doubt", rejected,
+			"A reconciler cannot lease a step that was rejected after an unknown outcome", rejected,
 			rules.BeginReconcile{Token: "new", Lease: time.Minute},
 			"not allowed: the operation was declined after an unknown outcome",
 		},
 		{
-			"If an operator says that it did not happen, the rejection becomes a decline", rejected, no,
+			"A rejected step becomes declined if an operator rules out an effect", rejected, no,
 			"applied → retryable: attempt 0, steps pay declined (no), not doubtful, attention unknown",
 		},
 		{
-			"The same holds for a retryable record", having(retryable(), "pay unknown no"), no,
+			"A retryable record's rejected step becomes declined if an operator rules out an effect",
+			having(retryable(), "pay unknown no"), no,
 			"applied → retryable: attempt 0, steps pay declined (no), not doubtful, attention unknown",
 		},
 		{
-			"If an operator says that it happened, the step is completed", rejected, happened(no, "p1"),
+			"A rejected step becomes completed if an operator confirms its effect", rejected, happened(no, "p1"),
 			"applied → retryable: attempt 0, steps pay completed (p1), not doubtful, attention unknown",
 		},
 		{
-			"If no lookup is possible, a begin_reconcile only lists the record, and changes no key",
+			"If no lookup is possible, BeginReconcile only flags the record and does not change its keys",
 			having(leaseExpired(store.RerunUnlessStarted), "pay started"),
 			rules.BeginReconcile{VoidsKeys: true},
 			"applied → unknown: attention unknown [lease_expired]",
 		},
 		{
-			"A reconciler's resolution never makes a decline", asked("pay unknown no"), notFound,
+			"A reconciler's resolution never marks a step as declined", asked("pay unknown no"), notFound,
 			"applied → retryable: doubt resolved",
 		},
 	}
@@ -92,19 +97,21 @@ func overrideCases() []stepCase {
 			having(retryable(), held), allowRetry, "applied → retryable: attempt 0, key epoch 1",
 		},
 		{
-			"It keeps the key of an interrupted step", asked(held, "pay started"), allowRetry,
+			"An allowed retry keeps the key of an interrupted step", asked(held, "pay started"), allowRetry,
 			"applied → retryable: attempt 0, steps hold completed (h1) + pay unknown, doubt resolved",
 		},
 		{
-			"It lets a declined last step run again", having(retryable(), held, "pay declined no"), allowRetry,
+			"An allowed retry lets a declined last step run again",
+			having(retryable(), held, "pay declined no"), allowRetry,
 			"applied → retryable: attempt 0, key epoch 1, steps hold completed (h1)",
 		},
 		{
-			"It keeps a decline that was compensated", having(retryable(), "pay declined no", "undo completed u1"),
+			"An allowed retry keeps a decline that was compensated",
+			having(retryable(), "pay declined no", "undo completed u1"),
 			allowRetry, "applied → retryable: attempt 0, key epoch 1",
 		},
 		{
-			"It keeps a decline whose compensation is in doubt",
+			"An allowed retry keeps a decline whose compensation has an unknown outcome",
 			having(retryable(), "pay declined no", "undo unknown"),
 			allowRetry, "applied → retryable: attempt 0, doubt resolved",
 		},
@@ -121,18 +128,25 @@ func labelCases() []stepCase {
 			store.Record{Key: key},
 			newClaim(amount("12.00")), "claimed → in_progress: attempt 1, labels 12.00",
 		},
-		{"A later claim replaces them", waiting, newClaim(amount("12")), "claimed → in_progress: attempt 2, labels 12"},
-		{"A claim without labels keeps them", waiting, newClaim(nil), "claimed → in_progress: attempt 2"},
-		{"An unknown record keeps them", runs, rules.MarkUnknown{Owner: "own"}, "applied → unknown: attention unknown"},
 		{
-			"A completion keeps them",
+			"A later claim replaces the labels",
+			waiting, newClaim(amount("12")), "claimed → in_progress: attempt 2, labels 12",
+		},
+		{"A claim without labels keeps the stored ones", waiting, newClaim(nil), "claimed → in_progress: attempt 2"},
+		{
+			"An unknown outcome keeps the labels", runs,
+			rules.MarkUnknown{Owner: "own"},
+			"applied → unknown: attention unknown",
+		},
+		{
+			"A completion keeps the labels",
 			with(running(store.Rerun), labelled),
 			rules.Complete{Owner: "own"},
 			"applied → completed",
 		},
-		{"A failure keeps them", runs, rules.FailPermanently{Owner: "own"}, "applied → failed"},
+		{"A failure keeps the labels", runs, rules.FailPermanently{Owner: "own"}, "applied → failed"},
 		{
-			"So does an allowed retry", with(failed(), labelled), byOverride(rules.ActionAllowRetry),
+			"An allowed retry keeps the labels", with(failed(), labelled), byOverride(rules.ActionAllowRetry),
 			"applied → retryable: attempt 0, key epoch 1, may expire",
 		},
 	}

@@ -47,7 +47,7 @@ func TestRecordOutlivesTheLongestKeyTTL(t *testing.T) {
 					rec = other.Apply(rec, ev, now).Next
 				}
 				if want := now.Add(keyTTL + maxClockSkew); !rec.ExpiresAt.Equal(want) {
-					t.Errorf("%s, then %s: got the expiry %v, want %v", before.State, name, rec.ExpiresAt, want)
+					t.Errorf("%s, then %s: got expiry %v, want %v", before.State, name, rec.ExpiresAt, want)
 				}
 			}
 		}
@@ -63,7 +63,7 @@ func TestExhaustChangesOnlyARecordThatWaitsForARetry(t *testing.T) {
 	next := limits.Apply(&waiting, exhaust, noon).Next
 	if next.Attention.Reasons != store.AttentionExhausted || next.Retry.ExhaustedMessageID != "m" ||
 		next.UnknownEffect != waiting.UnknownEffect || next.ReasonCode != waiting.ReasonCode {
-		t.Errorf("got %+v, want it exhausted by the message m, with all that it knew", next)
+		t.Errorf("got %+v, want a record exhausted by message m, with UnknownEffect and ReasonCode unchanged", next)
 	}
 	ofRoute := retryable()
 	ofRoute.Role = store.RoleAccept
@@ -80,6 +80,6 @@ func TestExhaustDropsTheCodeOfARejectedStep(t *testing.T) {
 	waiting := retryable()
 	waiting.ReasonCode = store.ReasonStepRejected
 	if got := written(t, &waiting, rules.Exhaust{MessageID: "m"}, noon).ReasonCode; got != "" {
-		t.Errorf("got %s, want no code, because it is no longer retried", got)
+		t.Errorf("got reason code %s, want none because the step is no longer being retried", got)
 	}
 }

@@ -78,7 +78,7 @@ func TestAJobTakesTheTimeThatItAnnounces(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			first, took, err := runJob(t, sized{size: size})
 			if err != nil || (took-want).Abs() > want/20 || (first.TimeLeft-want).Abs() > time.Second {
-				t.Errorf("%+v: announced %v and took %v, %v; want %v", size, first.TimeLeft, took, err, want)
+				t.Errorf("%+v: estimated %v and took %v with error %v; want %v", size, first.TimeLeft, took, err, want)
 			}
 		})
 	}
@@ -134,7 +134,7 @@ func TestAJobWarnsAndGoesOnWithoutTheTablesSize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, took, err := runJob(t, sized{size: store.TableSize{Records: 300_000}, sizeErr: errThrottled})
 		if err != nil || !errors.Is(first.Err, errThrottled) || took.Round(time.Second) != time.Minute {
-			t.Errorf("got %+v, and %v after %v; want a warning and a scan of a minute", first, err, took)
+			t.Errorf("got progress %+v and error %v after %v; want a warning and a one-minute scan", first, err, took)
 		}
 	})
 }

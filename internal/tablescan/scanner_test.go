@@ -102,7 +102,7 @@ func TestResumedScansHandleEachPageOnce(t *testing.T) {
 			}
 			distinct := slices.Compact(slices.Sorted(slices.Values(seen)))
 			if want := segments * tb.pages; len(seen) != want || len(distinct) != want {
-				t.Errorf("%d segments: got the pages %v, want each once", segments, seen)
+				t.Errorf("%d segments: got pages %v, want each page exactly once", segments, seen)
 			}
 		}
 	})
@@ -115,7 +115,7 @@ func TestScanKeepsItsRateWithAsFewReadersAsItNeeds(t *testing.T) {
 			took := timeScan(t, &tablescan.Scanner{List: tb.list, Rate: perSecond, Parallel: 16})
 			got := float64(tb.calls*pageSize) / took.Seconds()
 			if got > 1.01*perSecond || got < 0.9*perSecond || tb.maxInFlight != readers {
-				t.Errorf("got %.0f a second with %d readers, want %.0f with %d",
+				t.Errorf("got %.0f records per second with %d readers, want %.0f with %d",
 					got, tb.maxInFlight, perSecond, readers)
 			}
 		})
@@ -130,7 +130,7 @@ func TestSegmentsInFlightAreFarApart(t *testing.T) {
 				for a := range at.Cursors {
 					for b := range at.Cursors {
 						if a < b && b-a < 8 {
-							t.Fatalf("the segments %d and %d are open together", a, b)
+							t.Fatalf("segments %d and %d are close together but were scanned concurrently", a, b)
 						}
 					}
 				}
@@ -153,7 +153,7 @@ func TestRareErrorsCostLittleAndRepeatNoUnreadableItem(t *testing.T) {
 		q := store.Query{OnUnreadable: func(string, error) { unreadable++ }}
 		took := timeScan(t, &tablescan.Scanner{List: tb.list, Query: q, Parallel: 8, Retries: 1})
 		if took > healthy*3/2 || unreadable != 32*tb.pages || tb.maxInFlight != 8 {
-			t.Errorf("took %v (healthy: %v) with %d readers, and reported %d items",
+			t.Errorf("took %v (%v without errors) with %d readers, and reported %d unreadable items",
 				took, healthy, tb.maxInFlight, unreadable)
 		}
 	})
@@ -199,7 +199,7 @@ func TestScanRecoversIfSlowingDownDoesNotHelp(t *testing.T) {
 		}}
 		took := timeScan(t, &tablescan.Scanner{List: tb.list, Parallel: 8})
 		if took > 2*time.Duration(tb.calls)*time.Second {
-			t.Errorf("%d pages of a second took %v", tb.calls, took)
+			t.Errorf("%d pages with a latency of one second took %v", tb.calls, took)
 		}
 	})
 }
@@ -223,7 +223,7 @@ func TestFailingSegmentStopsTheScanAndCanBeSkipped(t *testing.T) {
 			}
 			at, err = s.Run(t.Context(), at.SkipSegment(failed.Segment), ignore)
 			if err != nil || at.Scanned != 4*2*pageSize {
-				t.Errorf("got %+v and %v, want the other four segments", at, err)
+				t.Errorf("got %+v and %v, want the other four segments scanned", at, err)
 			}
 		})
 	}

@@ -35,7 +35,7 @@ func TestReadsWhatBanksAndSpreadsheetsWrite(t *testing.T) {
 	for name, c := range map[string]struct{ text, want string }{
 		"commas":                     {"ref,id\na,1\nb,2", "2:a/1 3:b/2"},
 		"only a header":              {"ref,id", ""},
-		"a mark before quotes":       {"\uFEFF\"ID\",\"Ref\"\r\n\"1\",\"a\"\r\n", "2:a/1"},
+		"a BOM before quotes":        {"\uFEFF\"ID\",\"Ref\"\r\n\"1\",\"a\"\r\n", "2:a/1"},
 		"semicolons, decimal commas": {"amount;ref;id\n12,50;a;1\n", "2:a/1"},
 		"tabs and an empty cell":     {"note\tref\tid\n\t\t1\n", "2:/1"},
 		"spaces":                     {"ref , id\n a , \"1\"\n", "2:a/1"},
@@ -44,10 +44,10 @@ func TestReadsWhatBanksAndSpreadsheetsWrite(t *testing.T) {
 		"empty rows":                 {"ref;id\n\n;\na;1\n", "4:a/1"},
 		"Latin-1":                    {"name,ref,id\nM\xfcller,a,1\n", "2:a/1"},
 		"an appended export":         {"ref,id\na,1\n\uFEFFid,fee,ref\n2,0,b\n", "2:a/1 4:b/2"},
-		"an appended one in quotes":  {"ref,id\na,1\n\uFEFF\"id\",\"ref\"\n\"2\",\"b\"\n", "2:a/1 4:b/2"},
+		"a quoted appended export":   {"ref,id\na,1\n\uFEFF\"id\",\"ref\"\n\"2\",\"b\"\n", "2:a/1 4:b/2"},
 		"Python on Windows":          {"\"ref\",\"id\"\r\r\n\"a\",\"1\"\r\r\n", "2:a/1"},
 		"Excel for Macintosh":        {"ref,id,amount\ra,1,2\rb,2,3", "2:a/1 3:b/2"},
-		"the same, after an editor":  {"ref,id,amount\ra,1,2\rb,2,3\n", "2:a/1 3:b/2"},
+		"CR endings with a final LF": {"ref,id,amount\ra,1,2\rb,2,3\n", "2:a/1 3:b/2"},
 		"Excel's Unicode text":       {inUTF16(binary.LittleEndian, "ref\tid\r\n€𝄞\t1\r\n"), "2:€𝄞/1"},
 		"big-endian UTF-16":          {inUTF16(binary.BigEndian, "ref;id\na;1"), "2:a/1"},
 	} {

@@ -30,6 +30,6 @@ func TestInstalledShellsPassEachWordOnUnchanged(t *testing.T) {
 				t.Errorf("%s: got %q, want %q", shell, got, words[i])
 			}
 		}
-		t.Logf("%s has passed on %d words", shell, len(args))
+		t.Logf("%s passed %d words to the command", shell, len(args))
 	}
 }

@@ -27,13 +27,13 @@ type TableUnderTest interface {
 // RunConformanceTests runs each test on a new, empty table.
 func RunConformanceTests(t *testing.T, create func(*testing.T) TableUnderTest) {
 	for name, test := range map[string]func(*testing.T, TableUnderTest){
-		"a trail's entries are found by key": testFindByKey,
-		"an entry comes back whole":          testRoundTrip,
-		"history is in order of time":        testOrder,
-		"repeated entries are stored once":   testDuplicateAppend,
-		"gaps and decisions since a time":    testSinceFilter,
-		"the newest outcomes have no holes":  func(t *testing.T, table TableUnderTest) { CheckOutcomesQuery(t, table) },
-		"an impossible entry is rejected":    testInvalidEntryRejected,
+		"entries are found by key":          testFindByKey,
+		"an entry survives a round trip":    testRoundTrip,
+		"history is ordered by time":        testOrder,
+		"repeated entries are stored once":  testDuplicateAppend,
+		"gaps and decisions filter by time": testSinceFilter,
+		"recent outcomes have no gaps":      func(t *testing.T, table TableUnderTest) { CheckOutcomesQuery(t, table) },
+		"an invalid entry is rejected":      testInvalidEntryRejected,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, create(t)) })
 	}
@@ -72,7 +72,7 @@ func testRoundTrip(t *testing.T, table TableUnderTest) {
 	MustAppend(t, table, e)
 	got, err := audit.History(t.Context(), table, NthOperationKey(1))
 	if diff := testdiff.Diff(got, []audit.Entry{e}); err != nil || diff != "" {
-		t.Errorf("got the error %v, want the entry %s", err, diff)
+		t.Errorf("got error %v; entry diff %s", err, diff)
 	}
 }
 
@@ -109,7 +109,7 @@ func testSinceFilter(t *testing.T, table TableUnderTest) {
 		for since, want := range map[time.Time][]audit.Entry{{}: both, both[1].Time: both[1:]} {
 			got, err := read(t.Context(), since)
 			if diff := testdiff.Diff(got, want); err != nil || diff != "" {
-				t.Errorf("since %v: got the error %v, want the entries %s", since, err, diff)
+				t.Errorf("since %v: got error %v; entries diff %s", since, err, diff)
 			}
 		}
 	}
@@ -228,7 +228,7 @@ func WantEntriesInOrder(t *testing.T, got []audit.Entry, err error, n int) {
 	}
 	for i, e := range got {
 		if e.Attempt != i+1 {
-			t.Fatalf("entry %d is number %d", i+1, e.Attempt)
+			t.Fatalf("entries are out of order: position %d holds entry %d", i+1, e.Attempt)
 		}
 	}
 }
@@ -251,6 +251,6 @@ func WantEntryOperators(t *testing.T, table TableUnderTest, want ...string) {
 		got = append(got, e.Operator+e.Caller)
 	}
 	if err != nil || !slices.Equal(got, want) {
-		t.Errorf("got the operators %q, %v, want %q", got, err, want)
+		t.Errorf("got operators %q, %v, want %q", got, err, want)
 	}
 }
