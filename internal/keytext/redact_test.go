@@ -51,6 +51,7 @@ func TestNoLogLineNamesAKeyByHand(t *testing.T) {
 	noLogLines := []string{
 		"adapters/sqs/sendentry.go", // uses the hash for a FIFO group ID
 		"ops/telemetry/trace.go",    // sets a span attribute
+		// These files define LogValue methods for use in the application's own logs.
 		"consumer/event.go", "dedupe/observe.go", "store/key.go", "store/record.go",
 	}
 	root := os.DirFS("../..")
