@@ -33,7 +33,7 @@ func TestResolutionIsDiscardedWhenTheOwnerReports(t *testing.T) {
 		go func() {
 			defer close(reported)
 			dedupetest.RunHandler(t.Context(), op, inStep(func(context.Context, string) (string, error) {
-				records.failing(func(string) error { return errDown }) // Cut the owner off until its lease expires.
+				records.failing(func(string) error { return errDown }) // Block renewals so that the lease expires.
 				<-lookedUp
 				records.failing(func(string) error { return nil })
 				return "its own", nil

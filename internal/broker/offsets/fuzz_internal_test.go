@@ -11,7 +11,7 @@ type partitionLog struct {
 type truth struct {
 	epoch      int32
 	gone, done bool
-	forwarded  bool // the record was forwarded, and every commit since then had room to record that
+	forwarded  bool // copied to another topic, and included in the metadata of every commit since
 }
 
 func (l *partitionLog) at(offset int64) *truth {
