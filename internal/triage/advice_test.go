@@ -93,7 +93,7 @@ func TestEveryChoiceIsAllowedAndOfferedOnce(t *testing.T) {
 			b.store.Delete(job(id))
 		}
 		if len(offered) != 4 {
-			t.Errorf("got only %v, want the three verbs and a redrive", offered)
+			t.Errorf("got only %v, want resolve, allow-retry, terminate and redrive", offered)
 		}
 	})
 }
@@ -131,7 +131,7 @@ func checkChoices(t *testing.T, c *triage.Client, rec store.Record) (verbs []tri
 	advice := c.Advise(rec)
 	stuck := advice.Cause.NeedsAttention() && rec.State != store.StateInProgress
 	if len(advice.Text) == 0 || stuck && len(advice.Suggestions) == 0 {
-		t.Fatalf("got %+v for %+v, want a text and a way out", advice, rec)
+		t.Fatalf("got %+v for %+v, want an explanation and, if the record is stuck, a suggested action", advice, rec)
 	}
 	offered := map[triage.Decision]bool{}
 	for _, choice := range advice.Suggestions {
@@ -204,14 +204,14 @@ func TestOnlyADecisionThatCanPayAgainWarnsOfARestore(t *testing.T) {
 	t.Parallel()
 	d, rec := newClient(errDown)
 	if text := fmt.Sprint(d.Advise(rec).Text); strings.Contains(text, triage.RestoredStoreWarning) {
-		t.Errorf("got the advice %s, want no word of a restore", text)
+		t.Errorf("got advice %s, want no warning about a restored store", text)
 	}
 	for action, want := range map[triage.Action]bool{
 		triage.ActionResolve: false, triage.ActionAllowRetry: true, triage.ActionTerminate: true,
 	} {
 		got := must(d.PlanDecision(rec, triage.Decision{Action: action})).Warning
 		if strings.Contains(got, triage.RestoredStoreWarning) != want {
-			t.Errorf("%s: got %q, want a warning of a restore: %t", action, got, want)
+			t.Errorf("%s: got %q, want a warning about a restored store: %t", action, got, want)
 		}
 	}
 }
@@ -225,7 +225,7 @@ func TestReconcileGroupsMatterOnlyIfTheyDifferWithinAnOperation(t *testing.T) {
 	other := renamed
 	other.Key.Operation = "other"
 	if d.ReconcileGroupsMatter(rec, rec, other) || !d.ReconcileGroupsMatter(rec, renamed) {
-		t.Error("want the groups only for two records of one operation that have different ones")
+		t.Error("want ReconcileGroupsMatter to be true only if records of the same operation have different groups")
 	}
 }
 
@@ -239,7 +239,7 @@ func TestAdviceOnAnEndedOperationSaysThatItMayBePaidElsewhere(t *testing.T) {
 		text := fmt.Sprint(d.Advise(rec).Text)
 		if !strings.Contains(text, want) ||
 			strings.Contains(text, "without taking effect") != (rec.State == failed.State) {
-			t.Errorf("%s: got %s, want %q, and only a failure to deny an effect", rec.State, text, want)
+			t.Errorf("%s: got %s, want %q, with side effects ruled out only for a failed record", rec.State, text, want)
 		}
 	}
 }
@@ -262,7 +262,7 @@ func TestAdviceOnACompletedRecordWithoutARequestSaysWhatItHolds(t *testing.T) {
 	} {
 		text := strings.Join(d.Advise(c.rec).Text, " ")
 		if !strings.Contains(text, c.says) || strings.Contains(text, c.not) || !strings.Contains(text, "whatever its") {
-			t.Errorf("%s: got %q, want %q and that any body is a duplicate, without %q", name, text, c.says, c.not)
+			t.Errorf("%s: got %q, want %q and a note that any body matches, but not %q", name, text, c.says, c.not)
 		}
 	}
 }

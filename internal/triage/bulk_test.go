@@ -46,12 +46,12 @@ func (b backlog) wantSkipped(list triage.BulkKeyList, dec triage.Decision, why s
 	plan := b.preview(list, dec)
 	for _, got := range []triage.BulkDecision{plan, b.apply(plan)} {
 		if len(got.Records) > 0 || len(got.Skipped) != 1 || !strings.Contains(got.Skipped[0].Reason, why) {
-			b.t.Errorf("got %v and the skipped %v, want only %q", ids(got.Records), got.Skipped, why)
+			b.t.Errorf("got records %v, skipped %v; want only a skip with %q", ids(got.Records), got.Skipped, why)
 		}
 	}
 	audited := len(history(b.t.Context(), b.Client, before.Key)) > entries
 	if audited || b.load(before.Key.ID).Revision != before.Revision {
-		b.t.Error("the skipped record has changed, or has a new audit entry")
+		b.t.Error("the skipped record was modified or has a new audit entry")
 	}
 }
 
@@ -89,17 +89,17 @@ func TestBulkDecidesAndAuditsEachListedKeyOnce(t *testing.T) {
 					want = 2
 				}
 				if len(plan.Warnings) != want || !strings.Contains(plan.Warnings[0], c.warning) {
-					t.Errorf("got the warnings %q, want %d, the first with %q", plan.Warnings, want, c.warning)
+					t.Errorf("got warnings %q, want %d with the first containing %q", plan.Warnings, want, c.warning)
 				}
 				if b.load("a").Revision != before.Revision {
-					t.Error("the preview has changed a record")
+					t.Error("the preview modified a record")
 				}
 				wantBulk(t, b.apply(plan), "[b a] []")
 				b.wantSkippedAll(list, c.dec)
 				for _, id := range []string{"a", "b"} {
 					b.wantAudited(id, c.dec.Action, c.want)
 					if ran := deliver(t.Context(), b.Client, job(id), nil); ran != (c.want == store.StateRetryable) {
-						t.Errorf("%s is %s, and its message ran: %t", id, c.want, ran)
+						t.Errorf("%s: in state %s, got handler ran = %t", id, c.want, ran)
 					}
 				}
 			})
@@ -110,7 +110,7 @@ func TestBulkDecidesAndAuditsEachListedKeyOnce(t *testing.T) {
 func (b backlog) wantSkippedAll(list triage.BulkKeyList, dec triage.Decision) {
 	b.t.Helper()
 	if again := b.apply(b.preview(list, dec)); len(again.Records) > 0 {
-		b.t.Errorf("got %v, want no record decided", ids(again.Records))
+		b.t.Errorf("got %v, want every record to be skipped", ids(again.Records))
 	}
 }
 
@@ -173,7 +173,7 @@ func TestASecondRunOfAListRetriesNothingThatHasRunSince(t *testing.T) {
 			wantBulk(t, b.apply(plan), "[] [x: it has changed since the preview]")
 			if _, err := b.DecideBulk(t.Context(), done, triage.RateAndProgressOptions{}); !errors.Is(err,
 				triage.ErrIncompleteDecision) {
-				t.Errorf("%s: applying a result: got %v, want %v", state, err, triage.ErrIncompleteDecision)
+				t.Errorf("%s: reusing a result as a plan: got %v, want %v", state, err, triage.ErrIncompleteDecision)
 			}
 			wantBulk(t, b.apply(b.preview(fresh, retryAll)), "[x] []")
 		})
@@ -216,7 +216,7 @@ func TestAFaultyListOrDecisionChangesNothing(t *testing.T) {
 		"no keys":         {func() { list.Keys = nil }, triage.ErrIncompleteDecision},
 		"a malformed key": {func() { list.Keys = append(list.Keys, job("a\nb")) }, store.ErrMalformedKey},
 		"no state":        {func() { list.State = "" }, triage.ErrIncompleteDecision},
-		"a wrong state":   {func() { list.State = "processing" }, triage.ErrIncompleteDecision},
+		"invalid state":   {func() { list.State = "processing" }, triage.ErrIncompleteDecision},
 		"no time":         {func() { list.AsOf = time.Time{} }, triage.ErrIncompleteDecision},
 		"a future time":   {func() { list.AsOf = list.AsOf.Add(time.Second) }, triage.ErrIncompleteDecision},
 		"one step":        {func() { dec.Step = "pay" }, triage.ErrIncompleteDecision},
@@ -234,7 +234,7 @@ func TestAFaultyListOrDecisionChangesNothing(t *testing.T) {
 			// Simulate a caller that ignores the error from PlanBulk.
 			_, err := b.DecideBulk(t.Context(), plan, triage.RateAndProgressOptions{})
 			if err := cmp.Or(planErr, err); !errors.Is(err, c.want) || b.load("x").State != store.StateFailed {
-				t.Errorf("%s: got %v and a record that is %s, want %v", name, err, b.load("x").State, c.want)
+				t.Errorf("%s: got %v and state %s, want %v", name, err, b.load("x").State, c.want)
 			}
 		})
 	}
@@ -283,7 +283,7 @@ func TestTheSameListContinuesAnInterruptedRun(t *testing.T) {
 		opts := triage.RateAndProgressOptions{PerSecond: 10, Progress: func() { handled++ }}
 		done, err := b.DecideBulk(ctx, b.preview(list, retryAll), opts)
 		if !errors.Is(err, context.DeadlineExceeded) || !slices.Equal(ids(done.Records), all[:30]) || handled != 30 {
-			t.Fatalf("got %d records, %d reports and %v, want 30 and the deadline", len(done.Records), handled, err)
+			t.Fatalf("got %d records, %d progress calls, %v; want 30, 30, timeout", len(done.Records), handled, err)
 		}
 		if plan, err := b.PlanBulk(ctx, list, retryAll, opts); err == nil || len(plan.Records) > 0 {
 			t.Errorf("an interrupted preview: got %d records and %v, want only an error", len(plan.Records), err)

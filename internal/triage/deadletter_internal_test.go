@@ -15,6 +15,6 @@ func TestRedriveKeepsAnIDThatTheIdentityLacks(t *testing.T) {
 	old := dlqmeta.RecordIdentity{Operation: "refund", ID: "first", MessageIDs: []string{"first"}}
 	back := copyForRedrive(&queue.Message{ID: "second", Identity: old.String()})
 	if got := dlqmeta.ParseIdentity(back.Identity).MessageIDs; !slices.Equal(got, []string{"first", "second"}) {
-		t.Errorf("got the ids %v, want both", got)
+		t.Errorf("got message IDs %v, want [first second]", got)
 	}
 }

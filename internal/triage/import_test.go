@@ -54,7 +54,7 @@ func TestImportedKeyIsADuplicateForEveryCaller(t *testing.T) {
 	}
 	entries := history(t.Context(), d, lost)
 	if len(entries) != 1 || entries[0].Operator != ann.Name || entries[0].Reason != ann.Reason {
-		t.Errorf("got the history %+v, want ann's import", entries)
+		t.Errorf("got audit history %+v, want one entry for the operator's import", entries)
 	}
 }
 
@@ -65,7 +65,7 @@ func TestImportLeavesEachRecordAndResolveClosesIt(t *testing.T) {
 		keys := append(lostKeys(2), key, key)
 		done := must(importAll(t.Context(), d, keys...))
 		if !slices.Equal(done.NewKeys, keys[:2]) || len(done.Unresolved) != 1 || done.Completed != 0 {
-			t.Fatalf("%s: got %+v, want two new keys and one unfinished record", rec.State, done)
+			t.Fatalf("%s: got %+v, want two new keys and one unresolved record", rec.State, done)
 		}
 		must(d.Decide(t.Context(), done.Unresolved[0],
 			triage.Decision{Action: triage.ActionResolve, By: ann, Revision: rec.Revision, SkipSteps: true}))
@@ -85,10 +85,10 @@ func TestImportReportsARecordThatCameAfterThePlan(t *testing.T) {
 	deliver(t.Context(), d, keys[1], errDown)
 	done := must(d.Import(t.Context(), plan, ann, triage.RateAndProgressOptions{}))
 	if !slices.Equal(done.NewKeys, keys[2:]) || done.Completed != 1 || len(done.Unresolved) != 1 {
-		t.Fatalf("got %+v, want one key of each kind", done)
+		t.Fatalf("got %+v, want one new, one completed and one unresolved key", done)
 	}
 	if rec := must(engine.FromClient(d.Dedupe).Load(t.Context(), keys[1])); rec.State != store.StateUnknown {
-		t.Errorf("got %s, want the unknown record", rec.State)
+		t.Errorf("got state %s, want unknown", rec.State)
 	}
 }
 
@@ -138,7 +138,7 @@ func TestImportKeepsItsRateAndGoesOnAfterAnInterruption(t *testing.T) {
 		opts := triage.RateAndProgressOptions{PerSecond: 10, Progress: func() { handled++ }}
 		done, err := d.Import(ctx, triage.ImportPlan{NewKeys: keys}, ann, opts)
 		if !errors.Is(err, context.DeadlineExceeded) || !slices.Equal(done.NewKeys, keys[:30]) || handled != 30 {
-			t.Fatalf("got %d keys, %d reports and %v, want 30 and the deadline", len(done.NewKeys), handled, err)
+			t.Fatalf("got %d keys, %d progress calls, %v; want 30, 30, timeout", len(done.NewKeys), handled, err)
 		}
 		rest := must(importAll(t.Context(), d, keys...))
 		if rest.Completed != 30 || !slices.Equal(rest.NewKeys, keys[30:]) {
@@ -160,7 +160,7 @@ func TestImportStopsIfTheTrailLosesAnEntry(t *testing.T) {
 		done, err := d.Import(t.Context(), triage.ImportPlan{NewKeys: lostKeys(5)}, ann,
 			triage.RateAndProgressOptions{PerSecond: 1})
 		if _, unaudited := errors.AsType[*audit.UnauditedError](err); !unaudited || len(done.NewKeys) != 1 {
-			t.Errorf("got %+v, %v, want the first key and its missing entry", done, err)
+			t.Errorf("got %+v, %v, want one imported key and an UnauditedError", done, err)
 		}
 	})
 }
@@ -226,6 +226,6 @@ func TestAFailedImportTerminatesNewKeysAndReportsFailedRecords(t *testing.T) {
 	importFailed(t.Context(), d, lost)
 	again := importFailed(t.Context(), d, lost, key)
 	if again.Terminated != 1 || len(again.NewKeys) > 0 || !slices.Equal(ids(again.Unresolved), []string{key.ID}) {
-		t.Errorf("got %+v, want one terminated key, and the failed one as unfinished", again)
+		t.Errorf("got %+v, want one terminated key and the failed record reported as unresolved", again)
 	}
 }

@@ -164,7 +164,7 @@ func (p BrowserPage) WantHTML(texts ...string) BrowserPage {
 func (p BrowserPage) WantAbsent(text string) BrowserPage {
 	p.t.Helper()
 	if strings.Contains(html.UnescapeString(p.Body), text) {
-		p.t.Errorf("%s: got %q, want none", p.URL, text)
+		p.t.Errorf("%s: page unexpectedly contains %q", p.URL, text)
 	}
 	return p
 }

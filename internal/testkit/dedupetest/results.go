@@ -49,7 +49,7 @@ func (b *MemoryBlobStore) Put(_ context.Context, id string, data []byte, expires
 		return b.DownErr
 	}
 	if was, ok := b.Data[id]; ok && !bytes.Equal(was, data) {
-		panic("other data under an id that was used before")
+		panic("blob ID reused with different data")
 	}
 	b.Data[id] = bytes.Clone(data)
 	b.Expires[id] = expires
@@ -101,7 +101,7 @@ func (x XORCodec) Seal(_ context.Context, _ dedupe.Key, plain, binding []byte) (
 func (x XORCodec) Open(_ context.Context, _ dedupe.Key, sealed, binding []byte) ([]byte, error) {
 	sum := sha256.Sum256(binding)
 	if len(sealed) < 4 || !bytes.Equal(sum[:4], sealed[:4]) {
-		return nil, errors.New("sealed for another key")
+		return nil, errors.New("data was sealed for a different key")
 	}
 	out := []byte{}
 	for _, b := range sealed[4:] {

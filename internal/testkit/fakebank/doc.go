@@ -30,7 +30,7 @@ func ParseKeyBehavior(s string) (KeyBehavior, error) {
 	case IgnoresKeys, HonorsKeys, ForgetsKeys, VoidsKeys:
 		return k, nil
 	}
-	return "", fmt.Errorf("the provider's kind %q is not known; use plain, honors, forgets or voids", s)
+	return "", fmt.Errorf("unknown provider kind %q; use plain, honors, forgets or voids", s)
 }
 
 // A Payment is a payment request. The following keywords in its reference inject faults:

@@ -17,9 +17,9 @@ import (
 
 // These errors mean that the request had no effect. Any other error from a [Client] leaves the outcome unknown.
 var (
-	ErrDown            = errors.New("the provider is down: nothing happened") // also returned if dialing fails
+	ErrDown            = errors.New("the provider is down and did not process the request") // includes dial errors
 	ErrDeclined        = errors.New("the payment was declined")
-	ErrVoided          = errors.New("the key was voided: it is never paid")
+	ErrVoided          = errors.New("the key was voided and can no longer be used")
 	ErrVoidUnsupported = errors.New("this kind of provider cannot void keys")
 )
 
@@ -272,7 +272,7 @@ func openJournal(path string) (j paymentJournal, entries []journalEntry, err err
 	//nolint:gosec // The path is supplied by the user who starts the provider.
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return paymentJournal{}, nil, fmt.Errorf("the provider's journal: %w", err)
+		return paymentJournal{}, nil, fmt.Errorf("opening the provider's journal: %w", err)
 	}
 	r := bufio.NewReader(f)
 	var end int64 // offset just past the last complete line
@@ -283,7 +283,7 @@ func openJournal(path string) (j paymentJournal, entries []journalEntry, err err
 		}
 		var e journalEntry
 		if err := json.Unmarshal(line, &e); err != nil {
-			corrupt := fmt.Errorf("the provider's journal %s, at byte %d: %w", path, end, err)
+			corrupt := fmt.Errorf("parsing the provider's journal %s at byte %d: %w", path, end, err)
 			return paymentJournal{}, nil, errors.Join(corrupt, f.Close())
 		}
 		entries = append(entries, e)

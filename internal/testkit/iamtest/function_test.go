@@ -99,7 +99,7 @@ func TestPolicyOfAFunction(t *testing.T) {
 		}
 		lists := func(c awstest.Call) bool { return c.Operation == "Query" || c.Operation == "Scan" }
 		if slices.ContainsFunc(calls, lists) {
-			h.Error("a batch has listed records, which only a scheduled run should")
+			h.Error("processing a batch called Query or Scan, which only a scheduled run should do")
 		}
 		h.wantPolicy(append(calls, f.reconcile()...), "worker")
 	})

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the policies of ops/deploy/terraform anew")
+var rewrite = flag.Bool("rewrite", false, "regenerate the IAM policies in ops/deploy/terraform")
 
 const (
 	table    = "claimonce"

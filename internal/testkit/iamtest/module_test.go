@@ -44,7 +44,7 @@ func TestTerraformMakesTheTableThatSetupMakes(t *testing.T) {
 		}
 		made := out.Table
 		if len(made.GlobalSecondaryIndexes) != 1 || len(made.LocalSecondaryIndexes) != 0 {
-			h.Fatalf("the table has %d global and %d local indexes, the module makes one global one",
+			h.Fatalf("the table has %d global and %d local indexes, but Terraform creates only one global index",
 				len(made.GlobalSecondaryIndexes), len(made.LocalSecondaryIndexes))
 		}
 		index := made.GlobalSecondaryIndexes[0]
@@ -63,7 +63,7 @@ func TestTerraformMakesTheTableThatSetupMakes(t *testing.T) {
 		var got tableFile
 		iamtest.ReadTerraformJSON(h.T, "table_settings.json", &got)
 		if diff := testdiff.Diff(got, want); diff != "" {
-			h.Errorf("table_settings.json differs from the table that Setup makes %s", diff)
+			h.Errorf("table_settings.json differs from the table that Setup creates %s", diff)
 		}
 	})
 }
@@ -71,7 +71,7 @@ func TestTerraformMakesTheTableThatSetupMakes(t *testing.T) {
 func keyOf(h *harness, schema []types.KeySchemaElement, kind types.KeyType, keys int) string {
 	h.Helper()
 	if len(schema) != keys {
-		h.Fatalf("got a key of %d attributes, the module makes one of %d", len(schema), keys)
+		h.Fatalf("got %d key attributes, want %d as in the Terraform module", len(schema), keys)
 	}
 	for _, k := range schema {
 		if k.KeyType == kind {
@@ -101,11 +101,11 @@ func TestVariablesAreUsedAndDescribed(t *testing.T) {
 	}
 	found := variable.FindAllStringSubmatch(all.String(), -1)
 	if len(found) == 0 {
-		t.Error("no variable was found")
+		t.Error("found no variables in the Terraform module")
 	}
 	for _, v := range found {
 		if !regexp.MustCompile(`\bvar\.` + v[1] + `\b`).MatchString(all.String()) {
-			t.Errorf("nothing uses %s", v[1])
+			t.Errorf("variable %s is unused", v[1])
 		}
 		if !strings.Contains(v[2], "description") {
 			t.Errorf("%s has no description", v[1])

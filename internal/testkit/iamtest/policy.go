@@ -51,7 +51,7 @@ func RequiredPolicy(calls []awstest.Call, named map[string]TerraformResourceName
 		for _, u := range uses {
 			on, known := named[u.name]
 			if !known {
-				return nil, fmt.Errorf("%s is called on %q, and nobody has said what that is", c.Operation, u.name)
+				return nil, fmt.Errorf("%s was called on unknown resource %q", c.Operation, u.name)
 			}
 			if u.index && on == Table {
 				on = Index
@@ -97,7 +97,7 @@ func permissionsForCall(c awstest.Call) ([]permission, error) {
 		uses = append(uses, permission{action: c.Operation, name: table})
 	}
 	if len(uses) == 0 {
-		return nil, fmt.Errorf("it names neither table nor queue: %s", c.Body)
+		return nil, fmt.Errorf("request does not specify a table or queue: %s", c.Body)
 	}
 	return uses, nil
 }
@@ -138,7 +138,7 @@ func WantExactPolicy(
 		t.Fatal(err)
 	}
 	if !bytes.Equal(got, want) {
-		t.Errorf("%s is not what a %s calls (make golden writes it anew; tell in docs/deploying.md why): "+
-			"got\n%swant\n%s", file, role, got, want)
+		t.Errorf("%s does not match the calls made by the %s role "+
+			"(run make golden and explain the change in docs/deploying.md): got\n%swant\n%s", file, role, got, want)
 	}
 }

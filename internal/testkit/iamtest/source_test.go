@@ -20,7 +20,7 @@ var apart = []string{"CreateTable", "UpdateTable", "UpdateTimeToLive", "Transact
 func TestEveryCallInTheSourceIsInAPolicy(t *testing.T) {
 	t.Parallel()
 	if *rewrite {
-		t.Skip("the policies are being written")
+		t.Skip("the policies are being regenerated")
 	}
 	page, err := os.ReadFile("../../../docs/deploying.md")
 	if err != nil {
@@ -36,7 +36,7 @@ func TestEveryCallInTheSourceIsInAPolicy(t *testing.T) {
 	}
 	for _, action := range allowed {
 		if _, name, _ := strings.Cut(action, ":"); !strings.Contains(string(page), "`"+name+"`") {
-			t.Errorf("docs/deploying.md does not say what %s is for", action)
+			t.Errorf("docs/deploying.md does not explain why %s is needed", action)
 		}
 	}
 	calls, found := regexp.MustCompile(`\bclient\.([A-Z]\w+)\(ctx, `), 0
@@ -57,7 +57,7 @@ func TestEveryCallInTheSourceIsInAPolicy(t *testing.T) {
 				found++
 				action := service + strings.TrimSuffix(m[1], "Batch")
 				if !slices.Contains(apart, m[1]) && !slices.Contains(allowed, action) {
-					t.Errorf("%s calls %s, and no policy has %s", file, m[1], action)
+					t.Errorf("%s calls %s, but no policy allows %s", file, m[1], action)
 				}
 			}
 		}

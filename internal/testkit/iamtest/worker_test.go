@@ -70,7 +70,7 @@ func (h *harness) work(
 		h.Fatal(err)
 	}
 	if err := c.Check(h.Context()); err != nil {
-		h.Errorf("the worker's check: %v", err)
+		h.Errorf("startup check failed: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(h.Context(), time.Hour)
 	defer cancel()
@@ -214,7 +214,7 @@ func TestPolicyOfAJob(t *testing.T) {
 			return c.Operation == "Query" || c.Operation == "Scan"
 		})
 		if denied := len(all) - len(allowed); denied > 2 {
-			h.Errorf("got %d denied calls, want at most those of the start", denied)
+			h.Errorf("got %d denied calls, want at most the 2 made at startup", denied)
 		}
 		left, dead := len(h.server.Messages("refunds")), len(h.server.Messages("refunds-dlq"))
 		if left != 0 || dead != 4 {
@@ -297,11 +297,11 @@ func TestListThatFailsForNowStopsNoStart(t *testing.T) {
 			WithErrorFields(map[string]any{"message": "Cannot read from backfilling global secondary index: attention"})
 		for name, fault := range map[string]awstest.Fault{
 			"a throttled index": awstest.Throttle("Query"), "a throttled scan": awstest.Throttle("Scan"),
-			"a new index": backfilling, "the first seconds of a new index": noSuchIndex(),
+			"a backfilling index": backfilling, "an index that is not visible yet": noSuchIndex(),
 		} {
 			end := h.server.Inject(fault)
 			if err := c.Check(h.Context()); err != nil {
-				h.Errorf("%s: got %v, want a worker that starts", name, err)
+				h.Errorf("%s: got %v, want the startup check to pass", name, err)
 			}
 			end()
 		}

@@ -221,10 +221,10 @@ func (h *Harness) problemCode(resp *http.Response, text []byte) string {
 	err := json.Unmarshal(text, &p)
 	if err != nil || slices.Contains([]string{p.Type, p.Title, p.Detail}, "") ||
 		p.Status != resp.StatusCode || p.Retryable != (resp.Header.Get("Retry-After") != "") {
-		h.T.Errorf("got %s, want a whole problem that agrees with %s and %v", text, resp.Status, resp.Header)
+		h.T.Errorf("got %s, want complete problem details consistent with %s and %v", text, resp.Status, resp.Header)
 	}
 	if strings.Contains(p.Detail, "secret") || strings.Contains(p.Detail, h.Tenant) {
-		h.T.Errorf("got %s, want none of the server's secrets", text)
+		h.T.Errorf("response leaks a server secret: %s", text)
 	}
 	return p.Code
 }

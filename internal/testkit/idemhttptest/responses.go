@@ -21,7 +21,7 @@ func RunResponseTests(t *testing.T, store store.Store) {
 		t.Run(o.name, func(t *testing.T) { o.test(New(t, store)) })
 	}
 	t.Run("bad requests", func(t *testing.T) { testBadRequests(New(t, store)) })
-	t.Run("client gone, duplicates wait", func(t *testing.T) {
+	t.Run("client disconnects and duplicates wait for the result", func(t *testing.T) {
 		testClientGone(New(t, store, func(c *idemhttp.Config) { c.DuplicateWait = time.Hour }))
 	})
 }
@@ -48,9 +48,9 @@ var responseCases = []responseCase{
 		"201", "201 replayed",
 		store.StateCompleted,
 	},
-	{"silence", nil, SummaryPending, SummaryPending, store.StateUnknown},
-	{"silence in doubt", HandlerSequence{LoseResponse}, SummaryPending, SummaryPending, store.StateUnknown},
-	{"no UTF-8", HandlerSequence{respondLatin1}, "200", "200 replayed", store.StateCompleted},
+	{"no response", nil, SummaryPending, SummaryPending, store.StateUnknown},
+	{"no response, step unknown", HandlerSequence{LoseResponse}, SummaryPending, SummaryPending, store.StateUnknown},
+	{"invalid UTF-8", HandlerSequence{respondLatin1}, "200", "200 replayed", store.StateCompleted},
 	{"3xx", HandlerSequence{RespondingHandler(300, ReceiptBody)}, "300", "300 replayed", store.StateCompleted},
 	{
 		"declined",
@@ -59,13 +59,13 @@ var responseCases = []responseCase{
 		store.StateFailed,
 	},
 	{
-		"declined at length",
+		"declined with a long body",
 		HandlerSequence{RespondingHandler(402, TextOfKiB(20))},
 		"402", "402 replayed",
 		store.StateFailed,
 	},
 	{
-		"declined, too large",
+		"declined with a body too large to store",
 		HandlerSequence{RespondingHandler(402, TextOfKiB(257))},
 		"402",
 		"402 operation_failed replayed", store.StateFailed,
@@ -79,19 +79,19 @@ var responseCases = []responseCase{
 	{"500", HandlerSequence{RespondingHandler(500, "")}, "500 retry", "", store.StateRetryable},
 	{"panic", HandlerSequence{PanickingHandler}, SummaryHandlerFailed, "", store.StateRetryable},
 	{
-		"408 in doubt",
+		"408 after a step with an unknown outcome",
 		HandlerSequence{LoseResponse, RespondingHandler(408, "")},
 		SummaryPending, SummaryPending,
 		store.StateUnknown,
 	},
 	{
-		"500 in doubt",
+		"500 after a step with an unknown outcome",
 		HandlerSequence{LoseResponse, RespondingHandler(500, "")},
 		SummaryPending, SummaryPending,
 		store.StateUnknown,
 	},
 	{
-		"panic in doubt",
+		"panic after a step with an unknown outcome",
 		HandlerSequence{LoseResponse, RespondingHandler(201, ""), PanickingHandler},
 		SummaryHandlerFailed, SummaryPending,
 		store.StateUnknown,
@@ -173,10 +173,10 @@ func (c responseCase) test(r *Harness) {
 	}
 	later := r.wantAllResponses(c.later)
 	if c.later == c.first+" replayed" && later.Body != first.Body {
-		r.T.Errorf("got the replay %.50q, want %.50q", later.Body, first.Body)
+		r.T.Errorf("got replayed body %.50q, want %.50q", later.Body, first.Body)
 	}
 	if got := later.Header.Get("Idempotency-Key"); got != r.DefaultRequestKey().ID {
-		r.T.Errorf("got the echo %q, want %q", got, r.DefaultRequestKey().ID)
+		r.T.Errorf("got Idempotency-Key header %q, want %q", got, r.DefaultRequestKey().ID)
 	}
 	r.WantStateAndRuns(c.state, 1)
 }

@@ -89,7 +89,7 @@ func parseKillPoint(value string) (*Killer, error) {
 	if counted {
 		var err error
 		if n, err = strconv.Atoi(count); err != nil || n < 1 {
-			return nil, fmt.Errorf("%s=%s: %q is no count; write for example before-ack:2", Env, value, count)
+			return nil, fmt.Errorf("%s=%s: %q is not a positive integer (example: before-ack:2)", Env, value, count)
 		}
 	}
 	for _, p := range All() {
@@ -97,7 +97,7 @@ func parseKillPoint(value string) (*Killer, error) {
 			return &Killer{killPoint: p, remainingHits: n, owners: map[string]stepProgress{}}, nil
 		}
 	}
-	return nil, fmt.Errorf("%s=%s: no such point; there are %s", Env, value, strings.Join(names[1:], " "))
+	return nil, fmt.Errorf("%s=%s: unknown kill point; valid names: %s", Env, value, strings.Join(names[1:], " "))
 }
 
 // KillIfAt kills the process if p is the selected kill point and has now been reached the configured number of times.

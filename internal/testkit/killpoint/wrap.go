@@ -48,7 +48,7 @@ func (s *killingStore) CompareAndSwapWith(
 	})
 }
 
-var errHeldBack = errors.New("killpoint: this renewal is held back")
+var errHeldBack = errors.New("killpoint: lease renewal deliberately blocked")
 
 func (k *Killer) writeWithKillPoints(next store.Record, swap func() (store.Record, error)) (store.Record, error) {
 	before, after, err := k.pointsAroundWrite(next)

@@ -52,7 +52,7 @@ func MakeQueues(
 	create := func(name string, attrs map[string]string) (string, error) {
 		out, err := client.CreateQueue(ctx, &awssqs.CreateQueueInput{QueueName: &name, Attributes: attrs})
 		if err != nil {
-			return "", fmt.Errorf("making the queue %s: %w", name, err)
+			return "", fmt.Errorf("creating queue %s: %w", name, err)
 		}
 		return aws.ToString(out.QueueUrl), nil
 	}
@@ -88,7 +88,7 @@ func CreateApplicationTable(ctx context.Context, client *dynamodb.Client, name s
 		KeySchema: []ddb.KeySchemaElement{{AttributeName: aws.String("id"), KeyType: ddb.KeyTypeHash}},
 	})
 	if err != nil {
-		return fmt.Errorf("making the table %s: %w", name, err)
+		return fmt.Errorf("creating table %s: %w", name, err)
 	}
 	return nil
 }

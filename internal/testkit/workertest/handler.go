@@ -66,7 +66,7 @@ func (h *Harness) StartProviderOutage(lasts time.Duration) *ProviderWithOutage {
 			return "", dedupe.Unavailable(ErrUnclassified)
 		}
 		if op.Attempt() != 1 {
-			h.T.Errorf("%s is paid in attempt %d, want 1", op.Key().ID, op.Attempt())
+			h.T.Errorf("%s was paid on attempt %d, want 1", op.Key().ID, op.Attempt())
 		}
 		o.Paid = append(o.Paid, op.Key().ID)
 		return "done", nil
@@ -83,7 +83,7 @@ func (o *ProviderWithOutage) WantRecovery(payments, maxCalls int) {
 	o.harness.T.Helper()
 	AdvanceFakeTime(time.Until(o.outageEnd) + 15*time.Second)
 	if paid, _ := o.PaidAndFailedCounts(); paid == 0 {
-		o.harness.T.Error("nothing is paid 15 s after the outage")
+		o.harness.T.Error("no payment was made within 15s after the outage ended")
 	}
 	AdvanceFakeTime(time.Minute)
 	if paid, unavailable := o.PaidAndFailedCounts(); paid != payments || unavailable > maxCalls {

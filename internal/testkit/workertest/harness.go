@@ -299,11 +299,11 @@ func (h *Harness) WantDeadLetter(id, reason string) DeadLetter {
 	for _, d := range h.Queue.DeadLetters() {
 		if d.id == id {
 			if d.Reason != reason {
-				h.T.Errorf("dead letter %s has the reason %q, want %q", id, d.Reason, reason)
+				h.T.Errorf("dead letter %s has reason %q, want %q", id, d.Reason, reason)
 			}
 			return d
 		}
 	}
-	h.T.Errorf("message %s is no dead letter, want reason %q; journal: %q", id, reason, h.Queue.Journal.All())
+	h.T.Errorf("message %s was not dead-lettered, want reason %q; journal: %q", id, reason, h.Queue.Journal.All())
 	return DeadLetter{}
 }
