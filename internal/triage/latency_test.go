@@ -13,7 +13,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// searchTime is the lease, an hour and the clock skew after the start of fake time.
+// searchTime is the earliest time at which a search at the provider is conclusive: the start of fake time plus the
+// lease, the one-hour maxLatency and the clock skew.
 const searchTime = "2000-01-01T01:01:05Z"
 
 func (b backlog) timeOutAtSlowBank(id string) {

@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Both callers filter first, so only this test shows that the batch checks for itself. It has no route to send on.
+// Both callers of RedriveOne filter out these dead letters first, so only this test covers its own check. The
+// zero-value batch has no destination to send to.
 func TestABatchRejectsDeadLettersThatMustStay(t *testing.T) {
 	t.Parallel()
 	for fate, in := range map[triage.PredictedRedriveOutcome]triage.RedriveOptions{
@@ -40,8 +41,8 @@ func (s singleDeadLetterSource) Receive(context.Context, int) ([]*queue.Message,
 
 func (singleDeadLetterSource) Close(context.Context) error { return nil }
 
-// redrive offers a dead letter of the job "x" to a redrive that includes invalid dead letters.
-// It calls meanwhile between the preview and the redrive.
+// redrive tries to redrive a dead letter for the job "x", with IncludeInvalid set. It calls the meanwhile hook between
+// the preview and the redrive.
 func (b backlog) redrive(reason string, runBy time.Time, meanwhile func()) (sent bool, err error) {
 	ctx := b.t.Context()
 	identity := dlqmeta.IdentityOf(job("x"), "")
@@ -63,7 +64,7 @@ func (b backlog) redrive(reason string, runBy time.Time, meanwhile func()) (sent
 func TestARedriveWritesNoRecord(t *testing.T) {
 	for name, c := range map[string]struct {
 		arrange func(backlog, string)
-		goes    bool // a dead letter whose attempts were exhausted
+		goes    bool // whether a dead letter with the reason Exhausted is redriven
 	}{
 		"absent":              {stayQueued, true},
 		"partially completed": {backlog.leavePartial, true},
@@ -88,7 +89,8 @@ func TestARedriveWritesNoRecord(t *testing.T) {
 	}
 }
 
-// Each of these requests may have been paid under another key. When its record expires, its dead letter is old too.
+// A request that was dead-lettered for one of these reasons may since have been paid under a different key. The test
+// also covers a run deadline in the past, because by the time the record expires, the dead letter is old as well.
 func TestADeadLetterThatWasReplacedStaysAfterItsRecordHasExpired(t *testing.T) {
 	withBacklog(t, func(t *testing.T, b backlog) {
 		for _, reason := range []string{

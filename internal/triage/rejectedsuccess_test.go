@@ -72,14 +72,15 @@ func TestToolsWarnAfterARejectedSuccess(t *testing.T) {
 	})
 }
 
-// wantSuccessWarning checks the advice for the job "x", and the previews of its redrive and of each allowed decision.
+// wantSuccessWarning checks whether the rejected-success warning for the job "x" appears in the advice, the redrive
+// preview and the preview of each allowed decision.
 func (b backlog) wantSuccessWarning(when string, want bool) {
 	b.t.Helper()
 	rec, letter := b.load("x"), b.previewExhausted(dlqmeta.IdentityOf(job("x"), ""))
 	texts := map[triage.Action]string{"inspect": b.Advise(rec).Text[0], triage.ActionRedrive: letter.Explanation}
 	for _, action := range []triage.Action{triage.ActionResolve, triage.ActionAllowRetry, triage.ActionTerminate} {
 		plan, err := b.PlanDecision(rec, triage.Decision{Action: action})
-		if err == nil || action != triage.ActionAllowRetry { // A retry may be allowed already.
+		if err == nil || action != triage.ActionAllowRetry { // Planning fails if a retry was already allowed.
 			texts[action] = plan.Warning
 		}
 	}

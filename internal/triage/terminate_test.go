@@ -13,7 +13,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A termination without Verified tells the operator that a corrected request may go out under a new key.
+// If a termination succeeds without Verified, the operator takes that to mean that it is safe to send a corrected
+// request under a new key.
 func TestTerminateNeedsVerifiedUnlessTheRecordRulesOutAnEffect(t *testing.T) {
 	for name, c := range map[string]struct {
 		arrange func(backlog, string)
@@ -46,7 +47,7 @@ func TestTerminateNeedsVerifiedUnlessTheRecordRulesOutAnEffect(t *testing.T) {
 			}
 			if plan.NeedsVerified {
 				dec.Verified = true
-				must(b.Decide(t.Context(), rec, dec)) // The rejection has left the revision as it was.
+				must(b.Decide(t.Context(), rec, dec)) // The rejected decision did not change the revision.
 			}
 			after := b.load("x")
 			ran := deliver(t.Context(), b.Client, rec.Key, nil)
@@ -57,7 +58,7 @@ func TestTerminateNeedsVerifiedUnlessTheRecordRulesOutAnEffect(t *testing.T) {
 	}
 }
 
-// The operator's dedupe client may have a shorter window than the workers'.
+// The operator's client may be configured with a shorter dedupe window than the workers use.
 func TestATerminatedQueuedKeyOutlastsItsMessage(t *testing.T) {
 	const day = 24 * time.Hour
 	for window, want := range map[time.Duration]time.Duration{day: 29 * day, 90 * day: 90 * day} {
@@ -75,7 +76,7 @@ func TestATerminatedQueuedKeyOutlastsItsMessage(t *testing.T) {
 	}
 }
 
-// The worker claims the key between the audit entry and the write.
+// A worker claims the key after the audit entry is written but before the termination is stored.
 func TestTerminatingAQueuedKeyLosesToAClaim(t *testing.T) {
 	for want, claim := range map[store.State]func(backlog, string){
 		store.StateInProgress: backlog.crash, store.StateCompleted: backlog.pay, store.StateUnknown: backlog.timeOut,

@@ -39,7 +39,7 @@ func TestDynamoDBMatchesOtherEmulators(t *testing.T) {
 	w.finish()
 }
 
-// newTable has a partition key, a sort key and an index by another number.
+// newTable creates a table with a partition key, a sort key and an index sorted by a second numeric attribute.
 func newTable(t *testing.T, client *dynamodb.Client, name string) *dynamodb.Client {
 	t.Helper()
 	key := func(name string, kind types.KeyType) types.KeySchemaElement {
@@ -71,7 +71,7 @@ func newTable(t *testing.T, client *dynamodb.Client, name string) *dynamodb.Clie
 	return client
 }
 
-// tableWalk makes random calls on a dozen keys.
+// tableWalk makes the same random calls to both DynamoDB servers, using a set of 12 keys.
 type tableWalk struct {
 	*pair
 
@@ -100,8 +100,8 @@ func (w *tableWalk) step() {
 
 func keyOf(it fields) fields { return fields{"pk": it["pk"], "sk": it["sk"]} }
 
-// call runs one call on both servers and compares how it ended, and apart from that what it brought: items, or the item
-// that a rejection brings.
+// call makes the same call on both servers. It compares the error codes and, separately, the items returned in the
+// response or the error.
 func (w *tableWalk) call(kind, response, text string, keys []fields, do func(*dynamodb.Client) (string, error)) {
 	w.Helper()
 	ours, errOurs := do(w.ours)
@@ -116,7 +116,8 @@ func (w *tableWalk) call(kind, response, text string, keys []fields, do func(*dy
 	w.align(kind, keys)
 }
 
-// align gives the other server what awstest holds, so that a known difference has no further ones in its wake.
+// align copies the state of the given keys from awstest to the other server, so that a known difference does not cause
+// further mismatches.
 func (w *tableWalk) align(kind string, keys []fields) {
 	w.Helper()
 	for _, key := range keys {
@@ -148,7 +149,7 @@ func (w *tableWalk) read(c *dynamodb.Client, key fields) fields {
 	return out.Item
 }
 
-// rejection is the item that a failed condition shows, or the reasons of a cancelled transaction.
+// rejection formats the item returned with a failed condition, or the cancellation reasons of a transaction.
 func rejection(err error) string {
 	if e, ok := errors.AsType[*types.ConditionalCheckFailedException](err); ok {
 		return written(e.Item)
@@ -247,7 +248,7 @@ func (w *tableWalk) get() {
 		})
 }
 
-// transact writes one or two items, which may be the same by chance.
+// transact runs a transaction with one or two actions, which may happen to target the same item.
 func (w *tableWalk) transact() {
 	if w.known.leavesOut("transact") {
 		return
@@ -282,8 +283,8 @@ func (w *tableWalk) transact() {
 	})
 }
 
-// query pages through a partition of the table or of its index. Items of one key in an index come in no order that is
-// promised, so that only the order of the keys is compared there.
+// query pages through a partition of the table or its index. The order of items that share an index key is unspecified,
+// so for the index it compares the order of the keys but not of the items.
 func (w *tableWalk) query() {
 	sort := "sk"
 	in := dynamodb.QueryInput{
@@ -313,7 +314,8 @@ func (w *tableWalk) query() {
 	w.call(kind, "response", call, nil, func(c *dynamodb.Client) (string, error) { return w.pages(c, in) })
 }
 
-// pages reads to the end. The page behind the last item may be empty or not come at all.
+// pages reads and formats every page of a query. It ignores empty pages, because a server may or may not return one
+// after the last item.
 func (w *tableWalk) pages(c *dynamodb.Client, in dynamodb.QueryInput) (string, error) {
 	var pages, items, order []string
 	for {
@@ -339,7 +341,7 @@ func (w *tableWalk) pages(c *dynamodb.Client, in dynamodb.QueryInput) (string, e
 	}
 }
 
-// scan has no order that is promised.
+// scan sorts the results before comparing them, because Scan does not guarantee an order.
 func (w *tableWalk) scan() {
 	in := &dynamodb.ScanInput{TableName: &w.table, ConsistentRead: aws.Bool(true)}
 	if filter, names, given := w.condition(); filter != nil {
@@ -359,7 +361,7 @@ func (w *tableWalk) scan() {
 		})
 }
 
-// under shows an expression with its values.
+// under formats an expression and its values for failure messages.
 func (*tableWalk) under(expression *string, given fields) string {
 	if expression == nil {
 		return ""

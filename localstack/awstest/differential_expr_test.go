@@ -19,7 +19,7 @@ func (w *tableWalk) key() fields {
 	return fields{"pk": str(choose(w.pair, []string{"a", "b", "c"})), "sk": num(w.IntN(4))}
 }
 
-// item has some of the attributes that conditions and updates are about.
+// item returns an item with a random subset of the attributes that the conditions and updates refer to.
 func (w *tableWalk) item() fields {
 	it := w.key()
 	numbers := []string{"0", "1", "5", "-3", "0.25", "9007199254740993", "12345678901234567890123456789012345678"}
@@ -44,7 +44,7 @@ func (w *tableWalk) item() fields {
 	return it
 }
 
-// condition is none in one of four cases, else one or two terms.
+// condition returns a random condition expression with one or more terms, or nil a quarter of the time.
 func (w *tableWalk) condition() (*string, map[string]string, fields) {
 	if w.IntN(4) == 0 {
 		return nil, nil, nil
@@ -90,7 +90,7 @@ func (w *tableWalk) term() string {
 	}
 }
 
-// change is an update expression with up to three actions on different attributes.
+// change returns a random update expression with up to three actions, each on a different attribute.
 func (w *tableWalk) change() (string, map[string]string, fields) {
 	given := fields{}
 	sections := map[string][]string{}
@@ -148,7 +148,8 @@ func (w *tableWalk) action(attribute string, given fields) (section, action stri
 	}
 }
 
-// written is an item on one line, names and members of sets in order. No item is as good as an empty one.
+// written formats an item on one line, sorting attribute names and set members. A nil item is formatted as an empty
+// one.
 func written(it fields) string {
 	var parts []string
 	for _, name := range slices.Sorted(maps.Keys(it)) {

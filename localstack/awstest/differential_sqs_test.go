@@ -18,7 +18,8 @@ import (
 
 const sqsCalls = 400
 
-// Long enough that no timeout ends within a test: what depends on time is for tests on fake time.
+// hidden is a visibility timeout, in seconds, that is too long to expire during a test. Time-dependent behavior is
+// covered by the tests that use fake time.
 const hidden = 600
 
 func TestSQSMatchesOtherEmulators(t *testing.T) {
@@ -46,18 +47,19 @@ func TestSQSMatchesOtherEmulators(t *testing.T) {
 	}
 }
 
-// queueWalk chooses calls by what awstest's side holds. Never more than ten messages lie in the queue, so that one
-// receive has to bring all that can be received, in whatever order a server looks for them.
+// queueWalk makes the same random calls to both SQS servers, choosing them based on the state of the awstest queue. It
+// keeps at most ten messages in the queue, so that a single receive must return every available message, whatever order
+// a server picks them in.
 type queueWalk struct {
 	*pair
 
 	ours, theirs *side
 	fifo         bool
 	sent         int
-	group        map[int]string // of a FIFO queue's messages
+	group        map[int]string // group ID by message number; FIFO queues only
 }
 
-// shared tells whether others of the message's group are in flight too.
+// shared reports whether another message in m's group is also in flight.
 func (w *queueWalk) shared(m int, held []int) bool {
 	return slices.ContainsFunc(held, func(o int) bool { return o != m && w.group[o] == w.group[m] })
 }
@@ -91,7 +93,7 @@ func (w *queueWalk) step() {
 		w.both("extend-released", fmt.Sprintf("extend released m%d", m), func(s *side) string {
 			return s.hide(m, s.released, hidden)
 		})
-		// A server that hid it again must not go its own way from here.
+		// Release the message again, so that a server that accepted the extension does not diverge.
 		w.ours.hide(m, w.ours.released, 0)
 		w.theirs.hide(m, w.theirs.released, 0)
 	case n < 19:
@@ -163,15 +165,15 @@ func (w *queueWalk) invalid() {
 	w.both("invalid-"+fault.name, "send with "+fault.name, func(s *side) string { return s.trySend(&fault.in) })
 }
 
-// side is one server's queue, and what was received of it: messages by number.
+// side tracks the queue on one of the two servers. Messages are identified by the number in their body.
 type side struct {
 	t              *testing.T
 	client         *sqs.Client
-	url, spare     string          // spare is for what should be rejected: nobody receives from it
-	ids            map[string]int  // of messages by their MessageId
+	url, spare     string          // the spare queue is the target of invalid sends and is never read
+	ids            map[string]int  // message number by MessageId
 	alive          map[int]bool    // sent and not deleted
-	held           map[int]*string // handles of what is in flight
-	released, gone map[int]*string // the last handle of what was made visible, or deleted
+	held           map[int]*string // receipt handles of in-flight messages
+	released, gone map[int]*string // last receipt handles of released and deleted messages
 }
 
 func newSide(t *testing.T, client *sqs.Client, queue string, attrs map[string]string) *side {
@@ -190,7 +192,7 @@ func newSide(t *testing.T, client *sqs.Client, queue string, attrs map[string]st
 	}
 }
 
-// trySend sends what SQS rejects, to a queue that nobody receives from.
+// trySend sends a message that SQS would reject. It uses the spare queue in case the server accepts the message.
 func (s *side) trySend(in *sqs.SendMessageInput) string {
 	call := *in
 	call.QueueUrl = &s.spare
@@ -198,7 +200,8 @@ func (s *side) trySend(in *sqs.SendMessageInput) string {
 	return rejected(err)
 }
 
-// send tells a duplicate by its id: SQS returns the id of the message that it is a duplicate of.
+// send sends a message. It detects deduplication from the response, because SQS returns the original message's ID for a
+// duplicate.
 func (s *side) send(number int, in *sqs.SendMessageInput) string {
 	call := *in
 	call.QueueUrl = &s.url
@@ -214,7 +217,8 @@ func (s *side) send(number int, in *sqs.SendMessageInput) string {
 	return "ok"
 }
 
-// receive lists body, attribute and count; of a FIFO queue in order, group by group.
+// receive receives messages and formats the body, receive count and attribute of each. For a FIFO queue, it preserves
+// the order within each group.
 func (s *side) receive(fifo bool) string {
 	out, err := s.client.ReceiveMessage(s.t.Context(), &sqs.ReceiveMessageInput{
 		QueueUrl: &s.url, MaxNumberOfMessages: 10, MessageAttributeNames: []string{"All"},
@@ -289,7 +293,8 @@ func (s *side) numbers(of map[int]*string) []int {
 	return list
 }
 
-// sentUpTo bounds the numbers, which are looked through in order so that a seed always makes the same calls.
+// sentUpTo returns one more than the highest message number. Iterating up to it, rather than over a map, ensures that a
+// given seed always produces the same calls.
 func (s *side) sentUpTo() int {
 	top := 0
 	for _, n := range s.ids {

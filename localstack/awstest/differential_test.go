@@ -21,19 +21,19 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
-// The same random calls go to awstest and to a third-party server, and each response of one is compared with the
-// other's. Where they differ AWS's documentation decides: awstest is changed, or the difference is listed with its
-// reason.
+// The differential tests make the same random calls to awstest and to a third-party emulator, and compare the
+// responses. When they differ, the AWS documentation is the authority: either fix awstest, or list the difference and
+// its reason in knownSQS or knownDynamo.
 
-// known are kinds of responses in which a server is known to differ from AWS, with the reason. A kind of which no
-// difference is met is reported, so that the list stays true; a reason that begins with "sometimes" may not show. With
-// one that begins with "left out" such calls are not made, since the server would go its own way after them.
+// known maps each kind of response in which a server is known to differ from AWS to the reason. To keep the list
+// accurate, the test fails if a listed difference is never observed, unless the reason begins with "sometimes". If the
+// reason begins with "left out", the test skips those calls, because they would make the server's state diverge.
 type known map[string]string
 
 func (k known) leavesOut(kind string) bool { return strings.HasPrefix(k[kind], "left out") }
 
-// endpointOf reads where a server is, and tells which it is by its response to any request:
-// moto names its HTTP library.
+// endpointOf reads a server's URL from an environment variable and identifies the emulator from its response to a plain
+// GET. For example, moto reveals its HTTP library in the Server header.
 func endpointOf(t *testing.T, variable string) (url, name string) {
 	t.Helper()
 	url = os.Getenv(variable)
@@ -90,7 +90,7 @@ func newPair(t *testing.T, other string, known known) *pair {
 	return &pair{T: t, Rand: rand.New(rand.NewPCG(n, 0)), other: other, known: known, met: map[string]bool{}}
 }
 
-// compare ends the test at an unknown difference: what follows would only follow from it.
+// compare stops the test at the first unexpected difference, because later ones would only be consequences of it.
 func (p *pair) compare(kind, call, ours, theirs string) {
 	p.Helper()
 	p.history = append(p.history, call+" → "+ours)
@@ -104,11 +104,11 @@ func (p *pair) compare(kind, call, ours, theirs string) {
 	}
 }
 
-// finish reports known differences that are none any more.
+// finish fails the test if a listed difference no longer occurs.
 func (p *pair) finish() {
 	p.Helper()
 	if os.Getenv("CLAIMONCE_SEED") != "" {
-		return // other sequences may not meet them all
+		return // A different seed may not trigger every known difference.
 	}
 	for kind, reason := range p.known {
 		if !p.met[kind] && !strings.HasPrefix(reason, "sometimes ") && !p.known.leavesOut(kind) {
@@ -119,7 +119,7 @@ func (p *pair) finish() {
 
 func choose[X any](p *pair, list []X) X { return list[p.IntN(len(list))] }
 
-// rejected is an error as its bare code, or that the call succeeded.
+// rejected formats err as its error code without the service prefix or "Exception" suffix, or as "ok" if err is nil.
 func rejected(err error) string {
 	if err == nil {
 		return "ok"
@@ -137,10 +137,10 @@ func sorted(list []string) string {
 	return fmt.Sprint(list)
 }
 
-// knownSQS lists where servers are known to differ from the SQS API reference; queue is standard or fifo.
-// For attributes see
-// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html, for errors the
-// page of each call under https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/.
+// knownSQS returns a server's known deviations from the SQS API reference. The queue argument is "standard" or "fifo".
+// For message attributes, see
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html. For errors, see
+// each operation's page under https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/.
 func knownSQS(server, queue string) known {
 	both := known{
 		"invalid-eleven-attributes": "it takes more than ten attributes",
@@ -149,7 +149,8 @@ func knownSQS(server, queue string) known {
 	}
 	if queue == "fifo" {
 		both["extend-released"] = "it hides a message that is not in flight, for which SQS documents MessageNotInflight"
-		// The page using-messagegroupid-property.html can be read so; responses recorded of SQS are those of awstest.
+		// The AWS page using-messagegroupid-property.html can be read as supporting this behavior, but responses
+		// recorded from real SQS match awstest.
 		both["release-of-several"] = "left out: a first message that is nacked waits for those of its group " +
 			"that are in flight"
 	}
@@ -177,10 +178,10 @@ func knownSQS(server, queue string) known {
 	}
 }
 
-// knownDynamo lists where servers are known to differ from DynamoDB; see
-// https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/Expressions.OperatorsAndFunctions.html for
-// conditions, and Expressions.UpdateExpressions.html and API_UpdateItem.html for updates. That page says of size that
-// it is a string's length, and not whether in bytes, as awstest counts, or in characters.
+// knownDynamo returns a server's known deviations from DynamoDB. For conditions, see
+// https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/Expressions.OperatorsAndFunctions.html.
+// That page defines size as a string's length, without specifying bytes or characters; awstest counts bytes. For
+// updates, see Expressions.UpdateExpressions.html and API_UpdateItem.html.
 func knownDynamo(server string) known {
 	const (
 		absent     = "left out: it takes two absent attributes for equal; an absent one equals nothing"

@@ -11,7 +11,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// fill sends the numbers below n, a multiple of ten, to groups in turn if there are any.
+// fill sends n messages numbered from zero; n must be a multiple of ten. If groups is positive, the messages are
+// distributed round-robin across that many groups.
 func (h *harness) fill(q string, n, groups int) {
 	h.Helper()
 	for at := 0; at < n; at += 10 {
@@ -28,7 +29,7 @@ func (h *harness) fill(q string, n, groups int) {
 	}
 }
 
-// drain receives and deletes until nothing comes, and gives the bodies in the order in which they came.
+// drain receives and deletes messages until the queue is empty, and returns their bodies in the order received.
 func (h *harness) drain(q string) []string {
 	h.Helper()
 	var got []string
@@ -47,7 +48,7 @@ func (h *harness) drain(q string) []string {
 	}
 }
 
-// Were a receive or a delete to look at every message of its queue, these would take minutes.
+// This test would take minutes if each receive or delete scanned the whole queue.
 func TestLongQueueDrains(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ n, groups int }{
@@ -65,7 +66,7 @@ func TestLongQueueDrains(t *testing.T) {
 			if len(got) != c.n {
 				t.Fatalf("got %d messages, want %d", len(got), c.n)
 			}
-			last := map[int]int{} // of each group
+			last := map[int]int{} // last message number seen in each group
 			for _, body := range got {
 				i, _ := strconv.Atoi(body)
 				g := i % max(c.groups, 1)

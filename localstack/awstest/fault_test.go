@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// withoutRetries gives clients that try once, so that a test sees each response.
+// withoutRetries disables SDK retries so that the test sees every response.
 func (h *harness) withoutRetries() {
 	h.cfg.Retryer = func() aws.Retryer { return aws.NopRetryer{} }
 	h.sqs, h.dynamo = sqs.NewFromConfig(h.cfg), dynamodb.NewFromConfig(h.cfg)
@@ -74,7 +74,7 @@ func TestFaultWithFields(t *testing.T) {
 	}
 }
 
-// eachTransport runs a test over memory and over a socket, without retries of the SDK.
+// eachTransport runs f once with the in-memory transport and once over a socket, with SDK retries disabled.
 func eachTransport(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Helper()
 	t.Parallel()
@@ -106,7 +106,7 @@ func TestDropResponseAppliesAndBreaksTheConnection(t *testing.T) {
 		h.server.Inject(awstest.DropResponse("ReceiveMessage").Once())
 		_, err := h.tryReceive(t.Context(), q)
 		broken(t, err)
-		h.wantCounts(q, "0/1/0") // received by nobody
+		h.wantCounts(q, "0/1/0") // The message is in flight although the client never got it.
 		h.must(h.put(t.Context(), "tbl", "k2"))
 	})
 }
@@ -123,7 +123,7 @@ func TestDropRequestAppliesNothing(t *testing.T) {
 	})
 }
 
-// broken: no response of the service came, and the SDK would try again.
+// broken checks that err is a connection error that the SDK would retry, rather than an API error.
 func broken(t *testing.T, err error) {
 	t.Helper()
 	if err == nil {
@@ -247,7 +247,7 @@ func TestFailEntries(t *testing.T) {
 	}
 	h.wantBodies(h.receive(q), "0", "2")
 
-	// All of them, the sender's fault; and one that fails by itself among them.
+	// First fail a batch's only entry with a sender fault, then combine an injected failure with an invalid entry.
 	h.server.Inject(awstest.FailEntries("SendMessageBatch", true, 0).Once())
 	out, err = h.sendBatch(q, entry("a", "1"))
 	h.must(err)
@@ -265,7 +265,7 @@ func TestFailEntries(t *testing.T) {
 	h.wantBodies(h.receive(q), "3")
 }
 
-// A fault that can do nothing says so, or a test with it would pass for no reason.
+// A fault that cannot apply to a call must return an error. Otherwise a test that relies on it would pass vacuously.
 func TestFailEntriesNeedsABatch(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -293,7 +293,7 @@ func TestFaultsHitInTheOrderOfTheirInjection(t *testing.T) {
 		coded(t, h.put(t.Context(), "tbl", "k"), want, "")
 	}
 	remove()
-	remove() // once more does nothing
+	remove() // A second call is a no-op.
 	coded(t, h.put(t.Context(), "tbl", "k"), "Third", "")
 	h.must(h.put(t.Context(), "tbl", "k"))
 }
@@ -310,7 +310,7 @@ func TestFaultHitsWhatItMatches(t *testing.T) {
 		return strings.Contains(string(c.Body), `"bad"`)
 	}
 	h.server.Inject(f)
-	h.must(h.put(t.Context(), "tbl", "good")) // does not use up its one time
+	h.must(h.put(t.Context(), "tbl", "good")) // A call that does not match does not consume the fault.
 	if h.has("tbl", "bad", true) {
 		t.Error("there is an item of that name")
 	}
@@ -321,7 +321,7 @@ func TestFaultHitsWhatItMatches(t *testing.T) {
 	}
 }
 
-// A Match function can end its own fault and begin another, which hits from the next call on.
+// A Match function can remove its own fault and inject another, which takes effect on the next call.
 func TestFaultIsChangedWhileItMatches(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -335,7 +335,7 @@ func TestFaultIsChangedWhileItMatches(t *testing.T) {
 		return true
 	}
 	remove = h.server.Inject(f)
-	h.must(h.put(t.Context(), "tbl", "k")) // removed before it hit
+	h.must(h.put(t.Context(), "tbl", "k")) // The first fault is removed before it can fire.
 	coded(t, h.put(t.Context(), "tbl", "k"), "Second", "")
 }
 

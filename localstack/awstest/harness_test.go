@@ -22,7 +22,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// harness is a server and the SDK's clients of it. What a test asks for in vain ends the test.
+// harness bundles a server with SDK clients for it. Its helpers either return an API error or fail the test.
 type harness struct {
 	*testing.T
 
@@ -50,14 +50,14 @@ func harnessOf(t *testing.T, server *awstest.Server, cfg aws.Config) *harness {
 	return &harness{t, server, cfg, sqs.NewFromConfig(cfg), dynamodb.NewFromConfig(cfg)}
 }
 
-// bubble runs a test on fake time.
+// bubble runs f as a parallel test in a synctest bubble, where time is fake.
 func bubble(t *testing.T, f func(h *harness)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) { f(newHarness(t)) })
 }
 
-// pairs makes a map of names and values in turn.
+// pairs builds a map from alternating keys and values.
 func pairs(list ...string) map[string]string {
 	m := map[string]string{}
 	for i := 0; i < len(list); i += 2 {
@@ -76,7 +76,7 @@ func (h *harness) queue(name string, attributes ...string) (url string) {
 	return *out.QueueUrl
 }
 
-// attributes gives those that are named; all without names.
+// attributes returns the named queue attributes, or all of them if no names are given.
 func (h *harness) attributes(url string, names ...types.QueueAttributeName) map[string]string {
 	h.Helper()
 	if len(names) == 0 {
@@ -101,7 +101,7 @@ func (h *harness) arn(url string) string {
 	return h.attributes(url, types.QueueAttributeNameQueueArn)["QueueArn"]
 }
 
-// counts are visible/in flight/delayed.
+// counts returns the queue's message counts in the form "visible/in flight/delayed".
 func (h *harness) counts(url string) string {
 	h.Helper()
 	a := h.attributes(url)
@@ -147,7 +147,7 @@ func hiddenFor(seconds int32) receiving {
 	return func(in *sqs.ReceiveMessageInput) { in.VisibilityTimeout = seconds }
 }
 
-// tryReceive asks for ten messages with all attributes, and for what change says.
+// tryReceive receives up to ten messages with all their attributes, unless the options in change override that.
 func (h *harness) tryReceive(ctx context.Context, url string, change ...receiving) ([]types.Message, error) {
 	in := &sqs.ReceiveMessageInput{
 		QueueUrl: &url, MaxNumberOfMessages: 10, MessageAttributeNames: []string{"All"},
@@ -221,7 +221,7 @@ func (h *harness) must(err error) {
 	}
 }
 
-// table makes a table with the partition key pk, a string.
+// table creates a table with a string partition key named pk.
 func (h *harness) table(name string) {
 	h.Helper()
 	_, err := h.dynamo.CreateTable(h.Context(), &dynamodb.CreateTableInput{
@@ -254,10 +254,10 @@ func (h *harness) has(table, pk string, consistent bool) bool {
 	return out.Item != nil
 }
 
-// queueName is the last part of a queue's URL.
+// queueName returns the last path segment of a queue URL.
 func queueName(url string) string { return url[strings.LastIndexByte(url, '/')+1:] }
 
-// typed checks that an error is the SDK's own type E.
+// typed checks that err wraps an SDK error of type E.
 func typed[E error](t *testing.T, err error) {
 	t.Helper()
 	if _, ok := errors.AsType[E](err); !ok {
@@ -266,7 +266,7 @@ func typed[E error](t *testing.T, err error) {
 	}
 }
 
-// coded checks an error's code, and part of its message.
+// coded checks that err is an API error with the given code and that its text contains message.
 func coded(t *testing.T, err error, code, message string) {
 	t.Helper()
 	e, ok := errors.AsType[smithy.APIError](err)

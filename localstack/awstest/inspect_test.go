@@ -65,7 +65,7 @@ func TestQueueIsLookedAtWithoutReceiving(t *testing.T) {
 			h.Errorf("got %+v, want the delayed one", m)
 		}
 		time.Sleep(10 * time.Second)
-		for range 2 { // looking changes nothing
+		for range 2 { // Inspecting the queue must not change it.
 			if q := h.server.Messages("q"); states(q) != "in flight, visible, visible" {
 				h.Errorf("got %+v, want two visible and one in flight", q)
 			}

@@ -30,7 +30,7 @@ func listen(t *testing.T, server *awstest.Server) *awstest.Listener {
 	return l
 }
 
-// overSocket is a harness whose clients use a socket.
+// overSocket returns a harness whose clients connect over a TCP socket.
 func overSocket(t *testing.T) *harness {
 	t.Helper()
 	server := awstest.New()
@@ -51,7 +51,7 @@ func TestListenServesTheSameServer(t *testing.T) {
 	}
 	h.send(q, "over the socket")
 	memory := harnessOf(t, h.server, configOf(h.server))
-	memory.wantBodies(memory.receive(q), "over the socket") // a queue is known by any host's name
+	memory.wantBodies(memory.receive(q), "over the socket") // The host in a queue URL is ignored.
 }
 
 func TestListenRejectsABadAddress(t *testing.T) {
@@ -135,7 +135,7 @@ func TestClientThatGoesAwayTakesNoMessage(t *testing.T) {
 	if _, err := gone.tryReceive(ctx, q, longPoll(20)); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want the context's error", err)
 	}
-	<-ended // long before the poll's 20 seconds: the server has noticed
+	<-ended // The server notices the disconnect long before the 20-second poll would time out.
 	remove()
 	h.send(q, "m")
 	if m := h.one(q); receives(m) != 1 {
@@ -182,7 +182,7 @@ func post(t *testing.T, client *http.Client, url, target string, body io.Reader)
 	return resp.StatusCode, read(t, resp)
 }
 
-// read gives the body of a response, and closes it.
+// read reads and closes the response body.
 func read(t *testing.T, resp *http.Response) string {
 	t.Helper()
 	data, err := io.ReadAll(resp.Body)
@@ -234,7 +234,7 @@ func TestHugeBody(t *testing.T) {
 	}
 }
 
-// endless has no length to tell.
+// endless is an infinite stream of spaces, used for a request body of unknown length.
 type endless struct{}
 
 func (endless) Read(p []byte) (int, error) {

@@ -13,14 +13,15 @@ func redriveTo(arn string, count any) string {
 	return fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":%v}`, arn, count)
 }
 
-// withDead makes a queue whose messages go to another after two receives of ten seconds.
+// withDead creates a work queue and its dead-letter queue. The work queue has a maxReceiveCount of 2 and a 10-second
+// visibility timeout.
 func (h *harness) withDead() (work, dead string) {
 	h.Helper()
 	dead = h.queue("dead")
 	return h.queue("work", "VisibilityTimeout", "10", "RedrivePolicy", redriveTo(h.arn(dead), 2)), dead
 }
 
-// wear receives a message as often as it can be, and lets it become a dead letter.
+// wear receives a message maxReceiveCount times, then polls once more so that it moves to the dead-letter queue.
 func (h *harness) wear(work string) {
 	h.Helper()
 	for range 2 {
@@ -38,7 +39,7 @@ func TestDeadLetterNeedsARedeliveryToMove(t *testing.T) {
 			h.one(work)
 			time.Sleep(10 * time.Second)
 		}
-		h.wantCounts(work, "1/0/0") // nobody has asked since
+		h.wantCounts(work, "1/0/0") // The message does not move until the next receive.
 		h.wantCounts(dead, "0/0/0")
 		m := h.server.Messages("work")
 		if len(m) != 1 || m[0].ReceiveCount != 2 {
@@ -115,7 +116,7 @@ func TestRedrivePolicyIsChecked(t *testing.T) {
 			coded(t, err, "InvalidParameterValue", "RedrivePolicy")
 		}
 	}
-	// As a string the count means the same.
+	// maxReceiveCount means the same whether it is a JSON string or a number.
 	work := h.queue("work", "RedrivePolicy", redriveTo(h.arn(dead), `"3"`))
 	h.queue("work", "RedrivePolicy", redriveTo(h.arn(dead), 3))
 	typed[*types.QueueNameExists](t, h.create("work", "RedrivePolicy", redriveTo(h.arn(dead), 4)))
@@ -141,12 +142,12 @@ func TestMoveTaskLeavesWhatItCannotMove(t *testing.T) {
 		h.send(dead, "sent here by hand")
 		h.send(work, "m")
 		h.wear(work)
-		h.one(dead, atMost(1)) // the first is in flight
+		h.one(dead, atMost(1)) // The first message is now in flight.
 		h.must(h.move(h.arn(dead), h.arn(other)))
 		h.wantCounts(dead, "0/1/0")
 		h.wantCounts(other, "1/0/0")
 		time.Sleep(30 * time.Second)
-		h.must(h.move(h.arn(dead), "")) // it came from no queue
+		h.must(h.move(h.arn(dead), "")) // The remaining message has no source queue to return to.
 		h.wantCounts(dead, "1/0/0")
 	})
 }

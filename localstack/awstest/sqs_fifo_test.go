@@ -15,7 +15,7 @@ func (h *harness) fifo(name string, attributes ...string) string {
 	return h.queue(name+".fifo", append([]string{"FifoQueue", "true"}, attributes...)...)
 }
 
-// inGroup sends with a group, and with a deduplication id if that is not empty.
+// inGroup returns a send option that sets the message group ID and, unless dedup is empty, the deduplication ID.
 func inGroup(group, dedup string) func(*sqs.SendMessageInput) {
 	return func(in *sqs.SendMessageInput) {
 		in.MessageGroupId = &group
@@ -25,7 +25,7 @@ func inGroup(group, dedup string) func(*sqs.SendMessageInput) {
 	}
 }
 
-// sendAll sends bodies of which the first letter is the group.
+// sendAll sends each body in list, using its first letter as the message group ID.
 func (h *harness) sendAll(q string, list ...string) {
 	h.Helper()
 	for _, body := range list {
@@ -48,7 +48,7 @@ func TestFIFOAttemptIDEndsWithAChangeAndAfterFiveMinutes(t *testing.T) {
 		time.Sleep(5*time.Minute - time.Second)
 		h.wantBodies(h.receive(q, attempt("x")), "b1")
 		time.Sleep(time.Second)
-		h.wantBodies(h.receive(q, attempt("x")), "a1") // that visibility ended; b1's has not
+		h.wantBodies(h.receive(q, attempt("x")), "a1") // a1 is visible again, but b1 is still in flight.
 	})
 }
 

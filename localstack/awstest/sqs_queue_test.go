@@ -59,7 +59,7 @@ func TestNumbersOfAQueueAreBounded(t *testing.T) {
 		}
 	}
 	_, err := h.sqs.GetQueueUrl(t.Context(), &sqs.GetQueueUrlInput{QueueName: aws.String("x")})
-	typed[*types.QueueDoesNotExist](t, err) // a rejected create makes nothing
+	typed[*types.QueueDoesNotExist](t, err) // The rejected calls did not create the queue.
 }
 
 func TestSetQueueAttributesIsAllOrNothing(t *testing.T) {

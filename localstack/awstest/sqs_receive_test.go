@@ -12,7 +12,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// polled runs a long poll of 20 seconds beside what during does, and gives what came and how long it took.
+// polled starts a 20-second long poll and calls the given function while the poll is waiting. It returns the messages
+// received and how long the poll took.
 func (h *harness) polled(url string, during func()) ([]types.Message, time.Duration) {
 	h.Helper()
 	start := time.Now()
@@ -37,7 +38,7 @@ func TestWaitTimeOfTheQueue(t *testing.T) {
 	bubble(t, func(h *harness) {
 		q := h.queue("q", "ReceiveMessageWaitTimeSeconds", "9")
 		start := time.Now()
-		// The SDK leaves a wait of 0 out, so the queue's applies.
+		// The SDK omits a zero WaitTimeSeconds, so the queue's setting applies.
 		h.wantBodies(h.receive(q))
 		if took := time.Since(start); took != 9*time.Second {
 			h.Errorf("waited %v, want the queue's 9s", took)

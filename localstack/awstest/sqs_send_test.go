@@ -30,8 +30,8 @@ func with(attributes values) func(*sqs.SendMessageInput) {
 	return func(in *sqs.SendMessageInput) { in.MessageAttributes = attributes }
 }
 
-// The digest of AWS's documented algorithm for one attribute {a: String "b"}, worked out by hand: length and bytes of
-// name and type, 1, length and bytes of the value.
+// The expected digests were derived by hand from the algorithm that AWS documents. A String attribute is encoded as its
+// length-prefixed name and type, the byte 1, and its length-prefixed value.
 func TestDigestOfAttributesIsAWSs(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -118,7 +118,7 @@ func TestAttributesRejected(t *testing.T) {
 	coded(t, err, "InvalidParameterValue", "[11]")
 	h.wantCounts(q, "0/0/0")
 	delete(many, "a0")
-	h.send(q, "m", with(many)) // ten may be
+	h.send(q, "m", with(many)) // Ten attributes are allowed.
 	h.send(q, "m", with(values{strings.Repeat("a", 256): text("x"), "A_b-c.9": value("Number", "+.5e-3")}))
 	h.send(q, "m", with(values{"a": value("Number", "000"+strings.Repeat("1", 38))}))
 	for _, system := range []map[string]types.MessageSystemAttributeValue{
@@ -140,7 +140,7 @@ func entry(id, body string) types.SendMessageBatchRequestEntry {
 	return types.SendMessageBatchRequestEntry{Id: &id, MessageBody: &body}
 }
 
-// entries have the ids and bodies 0, 1, 2 and so on.
+// entries returns n batch entries whose IDs and bodies are "0", "1", "2" and so on.
 func entries(n int) []types.SendMessageBatchRequestEntry {
 	var out []types.SendMessageBatchRequestEntry
 	for i := range n {
@@ -149,7 +149,7 @@ func entries(n int) []types.SendMessageBatchRequestEntry {
 	return out
 }
 
-// failures are id:code:sender's fault.
+// failures formats each failed batch entry as "Id:Code:SenderFault".
 func failures(list []types.BatchResultErrorEntry) string {
 	var out []string
 	for _, f := range list {
@@ -213,7 +213,7 @@ func TestRetention(t *testing.T) {
 		h.wantBodies(h.receive(q, hiddenFor(1)), "younger")
 		coded(h.T, h.hide(q, m.ReceiptHandle, 1), "InvalidParameterValue", "does not exist")
 		h.must(h.delete(q, m.ReceiptHandle))
-		// It applies to what is in the queue already.
+		// A new retention period also applies to messages that are already in the queue.
 		h.must(h.setAttributes(q, "MessageRetentionPeriod", "60"))
 		time.Sleep(59 * time.Second)
 		h.wantBodies(h.receive(q))

@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// body records how a request's body was used.
+// body is a request body that counts calls to Close.
 type body struct {
 	io.Reader
 
@@ -29,7 +29,7 @@ func (b *body) Close() error {
 	return nil
 }
 
-//nolint:revive // the test comes first
+//nolint:revive // test helpers take t before ctx
 func createQueue(t *testing.T, ctx context.Context, b io.ReadCloser) *http.Request {
 	t.Helper()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://aws.invalid/", b)
@@ -89,7 +89,7 @@ func TestMemoryTransportWithAContextThatHasEnded(t *testing.T) {
 	}
 }
 
-// A context that ends while a call is applied: applied it is, and the client never learns.
+// If the context is canceled while a call is being applied, the call takes effect but the client gets no response.
 func TestMemoryTransportWithAContextThatEndsMeanwhile(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
@@ -106,7 +106,7 @@ func TestMemoryTransportWithAContextThatEndsMeanwhile(t *testing.T) {
 	}
 }
 
-// A response that has arrived stays readable.
+// Once a response has been returned, canceling the context does not prevent reading its body.
 func TestMemoryTransportWithAContextThatEndsAfterwards(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
@@ -139,7 +139,7 @@ func TestMemoryTransportObeysTheClientsTimeout(t *testing.T) {
 	})
 }
 
-// A hook that panics is the test's own mistake, and must be seen.
+// A panic in a hook is a bug in the test, so the transport must not swallow it.
 func TestMemoryTransportLetsPanicsThrough(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
@@ -154,7 +154,7 @@ func TestMemoryTransportLetsPanicsThrough(t *testing.T) {
 	t.Errorf("got %v, %v, want a panic", resp, err)
 }
 
-// The server runs in its callers' goroutines only: the bubble would not end if one of the server's were left in it.
+// The server runs only on its callers' goroutines. If it leaked one of its own, the synctest bubble could not exit.
 func TestNoGoroutineIsLeft(t *testing.T) {
 	bubble(t, func(h *harness) {
 		q := h.queue("q")
@@ -169,7 +169,7 @@ func TestNoGoroutineIsLeft(t *testing.T) {
 	})
 }
 
-// SDKs of SQS take an error's code from a header; those of DynamoDB have none.
+// SQS clients read the error code from the X-Amzn-Query-Error header. DynamoDB does not use that header.
 func TestQueryErrorHeaderIsOfSQSOnly(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()

@@ -29,7 +29,8 @@ func mailer(mails *atomic.Int32) consumer.Config {
 	return consumer.Config{Operation: "mail", Handler: counting("mail", mails).Handler, Recovery: dedupe.AtLeastOnce()}
 }
 
-// A slowTopic is a server that holds sent messages back. It delivers one at every tenth look at a queue.
+// A slowTopic simulates slow delivery by holding back sent messages. It releases one on every tenth GetQueueAttributes
+// call.
 type slowTopic struct {
 	*awstest.Server
 
@@ -93,7 +94,7 @@ func TestRunThatWouldProveNothingFailsTheTest(t *testing.T) {
 		f := &fatal{TB: t}
 		stack := localtest.New(f)
 		stack.Timeout = 0
-		var run sync.WaitGroup // The failure ends the goroutine.
+		var run sync.WaitGroup // Fatalf exits the calling goroutine.
 		run.Go(func() { c.test(stack) })
 		run.Wait()
 		if !strings.Contains(f.why, c.want) {
@@ -105,7 +106,7 @@ func TestRunThatWouldProveNothingFailsTheTest(t *testing.T) {
 func TestWaitAcceptsAMessageThatTheWorkerHasAlreadyTaken(t *testing.T) {
 	t.Parallel()
 	stack := localtest.New(t)
-	program := *stack // It sends and works without the knowledge of stack.
+	program := *stack // The copy sends and consumes a message without the original stack knowing.
 	program.Send(consumertest.Message("k", 1))
 	program.Run(mailer(new(atomic.Int32)))
 	stack.Timeout = 0

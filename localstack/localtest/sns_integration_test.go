@@ -51,10 +51,10 @@ func TestRunGetsEachMessageThatIsPublishedToSNS(t *testing.T) {
 	}
 }
 
-// subscribe makes a topic that delivers to the queue.
+// subscribe creates an SNS topic and subscribes the queue to it.
 func subscribe(t *testing.T, endpoint, queueURL string) (publish func(body string)) {
 	t.Helper()
-	region := cmp.Or(os.Getenv("AWS_REGION"), "us-east-1") // as in localtest
+	region := cmp.Or(os.Getenv("AWS_REGION"), "us-east-1") // same default as localtest
 	client := sns.New(sns.Options{
 		Region: region, BaseEndpoint: &endpoint,
 		Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),

@@ -35,7 +35,7 @@ func TestRunWaitsForARetryAndDeadLettersStay(t *testing.T) {
 	stack := localtest.New(t)
 	stack.Send(consumertest.Message("", `{"Type": "Notification", "TopicArn": "arn:aws:sns:us-east-1:000000000000:t",
 		"MessageId": "m", "Message": "1", "MessageAttributes": {"Idempotency-Key": {"Type": "String", "Value": "k"}}}`))
-	for range 12 { // One receive brings ten at most.
+	for range 12 { // more than the ten that a single receive can return
 		stack.Send(consumertest.Message("", "no key"))
 	}
 	stack.Run(consumer.Config{
@@ -124,7 +124,7 @@ func TestEnvOverridesSettingsThatAvoidTheEndpoints(t *testing.T) {
 	}
 }
 
-// fatal notes why a test has failed.
+// fatal is a testing.TB that records the Fatalf message instead of failing the test.
 type fatal struct {
 	testing.TB
 
@@ -136,7 +136,8 @@ func (f *fatal) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// failureOf returns the message with which test fails, or "". It needs a goroutine, because the failure ends that.
+// failureOf runs test and returns its failure message, or "" if it passes. It uses a separate goroutine because Fatalf
+// calls runtime.Goexit.
 func failureOf(t *testing.T, test func(*fatal)) string {
 	t.Helper()
 	f := &fatal{TB: t}

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 )
 
-// Not parallel: it changes the folder.
+// This test cannot run in parallel because it changes the working directory.
 func TestLocalServesKafkaWithItsTopics(t *testing.T) {
 	t.Chdir(t.TempDir())
 	ctx, stop := context.WithCancel(t.Context())

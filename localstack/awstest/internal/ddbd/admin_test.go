@@ -106,7 +106,7 @@ func TestTimeToLiveCalls(t *testing.T) {
 	h.rejected("DescribeTimeToLive", `{'TableName':'nope'}`, "ResourceNotFoundException", "nope")
 }
 
-// The service may delete an expired item days later, so reads must still return it.
+// DynamoDB can take days to delete an expired item, and reads return the item until then.
 func TestExpiredItemsStayReadable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)

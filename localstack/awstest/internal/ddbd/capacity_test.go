@@ -69,7 +69,7 @@ func TestConsumedCapacity(t *testing.T) {
 	}
 }
 
-// AWS bills a rejected conditional write, and its response does not say so.
+// AWS charges for a failed conditional write, even though the response does not report the consumed capacity.
 func TestRejectedWritesAreBilled(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)

@@ -8,8 +8,8 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd"
 )
 
-// FuzzCall sends arbitrary bodies to every operation: whatever a client sends gets an
-// response or a rejection that can be marshalled, never a panic and never a 500.
+// FuzzCall sends arbitrary bodies to every operation. Each request must produce either a response that can be marshaled
+// or a 400 error, never a panic or a 500.
 func FuzzCall(f *testing.F) {
 	ops := []string{
 		"CreateTable", "DescribeTable", "UpdateTable", "DeleteTable",

@@ -9,10 +9,10 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/wire"
 )
 
-// obj is decoded JSON.
+// obj is a decoded JSON object.
 type obj = map[string]any
 
-// harness is a server with one table "t": partition key pk (S), index "gsi1" on gpk (S) and
+// harness wraps a server with one table, "ttt", which has the partition key pk (S) and an index "gsi1" on gpk (S) and
 // gsk (N).
 type harness struct {
 	*testing.T
@@ -33,7 +33,7 @@ func newHarness(t *testing.T) *harness {
 	return h
 }
 
-// call sends a request; single quotes stand for double ones, and the table is filled in.
+// call sends a request. It converts single quotes in body to double quotes and adds the default table name if needed.
 func (h *harness) call(op, body string) (obj, *wire.Error) {
 	h.Helper()
 	body = strings.ReplaceAll(body, "'", `"`)
@@ -60,7 +60,7 @@ func (h *harness) decode(v any) obj {
 	return o
 }
 
-// json writes v as the JSON of a request.
+// json encodes v as JSON for use in a request body.
 func (h *harness) json(v any) string {
 	h.Helper()
 	b, err := json.Marshal(v)
@@ -79,7 +79,8 @@ func (h *harness) must(op, body string) obj {
 	return o
 }
 
-// rejected checks the error's bare code and part of its message.
+// rejected checks that a request fails with the given code, ignoring its namespace, and that the error text contains
+// message.
 func (h *harness) rejected(op, body, code, message string) *wire.Error {
 	h.Helper()
 	o, err := h.call(op, body)
@@ -93,7 +94,7 @@ func (h *harness) rejected(op, body, code, message string) *wire.Error {
 	return err
 }
 
-// same compares as JSON; want may use single quotes.
+// same checks that got and want are equal as JSON. Single quotes in want are treated as double quotes.
 func (h *harness) same(got any, want string) {
 	h.Helper()
 	b, err := json.Marshal(got)

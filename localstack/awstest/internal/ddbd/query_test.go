@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// withSort adds table "two": partition key p (S), sort key s (N), index "keys" on s2 (S)
-// that holds keys only, index "some" that also holds x.
+// withSort returns a harness with an extra table, "two", which has the partition key p (S) and the sort key s (N). The
+// table has two indexes on s2 (S): "keys" projects only the keys, and "some" also projects x.
 func withSort(t *testing.T) *harness {
 	t.Helper()
 	h := newHarness(t)
@@ -34,7 +34,7 @@ func withSort(t *testing.T) *harness {
 	return h
 }
 
-// sorts lists the items' sort keys.
+// sorts returns the sort keys of the items in page, separated by spaces.
 func sorts(page obj) string {
 	var out []string
 	for _, i := range page["Items"].([]any) {
@@ -90,7 +90,7 @@ func TestQueryBeginsWith(t *testing.T) {
 	}
 }
 
-// pages follows LastEvaluatedKey to the end.
+// pages returns every page of results by following LastEvaluatedKey.
 func (h *harness) pages(op, body string) (pages []obj) {
 	h.Helper()
 	start := ""
@@ -130,7 +130,7 @@ func TestQueryPages(t *testing.T) {
 	h.same([]any{none["Count"], none["ScannedCount"], none["LastEvaluatedKey"] != nil}, `[0,2,true]`)
 }
 
-// A page that ends on the last row by its limit still has a LastEvaluatedKey.
+// A page that reaches its limit exactly at the last item still has a LastEvaluatedKey.
 func TestLimitAtTheEndGivesAnotherPage(t *testing.T) {
 	t.Parallel()
 	h := withSort(t)
@@ -170,7 +170,7 @@ func TestUpdateTableAddsIndex(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.must("PutItem", `{'Item':{'pk':{'S':'a'},'late':{'S':'L'}}}`)
-	h.must("PutItem", `{'Item':{'pk':{'S':'b'},'late':{'N':'1'}}}`) // of the wrong type: left out
+	h.must("PutItem", `{'Item':{'pk':{'S':'b'},'late':{'N':'1'}}}`) // wrong type, so it will not be indexed
 	h.must("UpdateTable",
 		`{'AttributeDefinitions':[{'AttributeName':'late','AttributeType':'S'}],
 		'GlobalSecondaryIndexUpdates':[{'Create':{'IndexName':'late',
@@ -178,7 +178,7 @@ func TestUpdateTableAddsIndex(t *testing.T) {
 	h.same(h.must("Scan", `{'IndexName':'late','Select':'COUNT'}`)["Count"], `1`)
 	h.rejected("PutItem", `{'Item':{'pk':{'S':'b'},'late':{'N':'1'}}}`,
 		"ValidationException", "Type mismatch for Index Key late")
-	// An item from before the index keeps its unfit attribute; only a new value is rejected.
+	// An item that predates the index may keep an attribute of the wrong type. Only new values are rejected.
 	set := `{'Key':{'pk':{'S':'b'}},'UpdateExpression':'SET %s = :x','ExpressionAttributeValues':{':x':{'N':'2'}}}`
 	h.must("UpdateItem", fmt.Sprintf(set, "x"))
 	h.rejected("UpdateItem", fmt.Sprintf(set, "late"), "ValidationException", "Type mismatch for Index Key late")
@@ -214,8 +214,8 @@ func TestQueryRejections(t *testing.T) {
 			"UpdateExpression and ConditionExpression are null")
 }
 
-// An eventually consistent read shows what stood there before the lag; a consistent one
-// never does.
+// An eventually consistent read returns data that is stale by the configured lag. A strongly consistent read always
+// returns current data.
 func TestStaleReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)

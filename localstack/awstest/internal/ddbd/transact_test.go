@@ -31,7 +31,7 @@ func TestTransactionTokens(t *testing.T) {
 	})
 }
 
-// A canceled transaction did not happen, so its token must not replay it.
+// A canceled transaction has no effect, so a retry with the same token must run rather than be deduplicated.
 func TestCancelledTransactionFreesItsToken(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -74,7 +74,7 @@ func TestTransactionRejections(t *testing.T) {
 			put + `,{'Delete':{'TableName':'ttt','Key':{'other':{'S':'s'}}}}`,
 			"TransactionCanceledException", "[None, ValidationError]",
 		},
-		// What the request alone shows cancels nothing.
+		// Errors that are evident from the request alone cause a ValidationException rather than a cancellation.
 		{
 			put + `,{'Put':{'TableName':'ttt','Item':{'pk':{'S':'s'},'a':{'S':'` + large + `'}}}}`,
 			"ValidationException", "Item size has exceeded the maximum allowed size",
@@ -93,7 +93,7 @@ func TestTransactionRejections(t *testing.T) {
 				`'UpdateExpression':'SET a = :v','ExpressionAttributeValues':{':v':{'S':'` + large + `'}}}}`,
 			"TransactionCanceledException", "[None, ValidationError]",
 		},
-		// What does not fit its table is found before any condition is tried, and alone.
+		// Schema mismatches are detected before any condition is evaluated, and only the first one is reported.
 		{
 			`{'Delete':{'TableName':'ttt','Key':{'pk':{'N':'7'}}}},
 			{'Delete':{'TableName':'ttt','Key':{'pk':{'N':'8'}}}},
@@ -112,7 +112,7 @@ func TestTransactionRejections(t *testing.T) {
 	}
 }
 
-// The 4 MB limit is on what is sent: a small request may delete more than that.
+// The 4 MB limit applies to the request payload, so a small request may delete more than 4 MB of data.
 func TestTransactionPayloadLimit(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)

@@ -66,8 +66,8 @@ func TestUpdateItem(t *testing.T) {
 	}
 }
 
-// An update that only takes away does nothing on an item that does not exist, and creates
-// none; even a path that could not exist is no error then.
+// If the item does not exist, an update that only removes attributes is a no-op and does not create it. In that case,
+// even an invalid document path is not an error.
 func TestTakingFromNothingCreatesNothing(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)

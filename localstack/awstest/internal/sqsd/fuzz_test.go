@@ -19,7 +19,7 @@ func operations() []string {
 	}
 }
 
-// No request makes the server panic, and every response is JSON.
+// FuzzCall checks that no request makes the server panic and that every response can be encoded as JSON.
 func FuzzCall(f *testing.F) {
 	for _, body := range []string{
 		`{}`, `null`, `[]`, `{"QueueUrl":"q"}`,
@@ -62,7 +62,7 @@ func FuzzCall(f *testing.F) {
 			}
 		}
 		all := operations()
-		for range 2 { // what the first call left behind must not break the second
+		for range 2 { // State left by the first call must not break the second.
 			out, apiErr := svc.Call(ctx, all[(op%len(all)+len(all))%len(all)], []byte(body))
 			if apiErr != nil && (apiErr.Status != 400 || apiErr.Code == "" || apiErr.Message == "") {
 				t.Errorf("%s %s: rejected with %+v", all[(op%len(all)+len(all))%len(all)], body, apiErr)

@@ -12,7 +12,7 @@ const url = "http://host/000000000000/"
 
 type fields = map[string]any
 
-// harness calls a server as the front server does, with what no SDK would send too.
+// harness calls the server directly, as the HTTP front end does, so tests can make requests that no SDK would send.
 type harness struct {
 	*testing.T
 
@@ -59,7 +59,7 @@ func (h *harness) call(op string, in fields) fields {
 	return out
 }
 
-// wantCode: the call is rejected with a code.
+// wantCode checks that the call fails with status 400 and the given error code.
 func (h *harness) wantCode(op string, in fields, want string) {
 	h.Helper()
 	_, err := h.try(op, in)

@@ -12,10 +12,10 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
-// model is a queue so simple that it is plainly right: a list, searched in full each time.
+// model is a reference queue that is simple enough to be obviously correct: a list that is scanned on every operation.
 type model struct {
 	list        []*kept
-	readyGroups []string // the groups that can deliver, the longest waiting first
+	readyGroups []string // groups with a deliverable message, longest-waiting first
 	now         time.Time
 	serial      int
 }
@@ -29,7 +29,7 @@ type kept struct {
 
 func (k *kept) inFlight(now time.Time) bool { return k.flying && k.visible.After(now) }
 
-// blocked: an older message of its group is hidden.
+// blocked reports whether an older message in k's group is in flight or delayed.
 func (m *model) blocked(k *kept) bool {
 	return slices.ContainsFunc(m.list, func(o *kept) bool {
 		return k.group != "" && o.group == k.group && o.serial < k.serial && o.visible.After(m.now)
@@ -46,7 +46,7 @@ func (m *model) ready() []*kept {
 	return out
 }
 
-// updateReadyGroups takes the blocked groups out of the line, and adds those that have opened.
+// updateReadyGroups removes blocked groups from readyGroups and appends groups that have become ready.
 func (m *model) updateReadyGroups() {
 	ready := m.ready()
 	m.readyGroups = slices.DeleteFunc(m.readyGroups, func(group string) bool {
@@ -74,7 +74,7 @@ func (m *model) counts() string {
 	return fmt.Sprint(visible, inFlight, delayed)
 }
 
-// walk does random things to a queue and to the model.
+// walk applies the same random operations to a queue and to the model.
 type walk struct {
 	*harness
 
@@ -82,7 +82,7 @@ type walk struct {
 	fifo  bool
 	rand  *rand.Rand
 	m     model
-	past  []*kept // with the handle they had, some of it stale
+	past  []*kept // snapshots of received messages; some of their receipt handles are stale
 }
 
 func TestQueueAgainstModel(t *testing.T) {
@@ -188,7 +188,8 @@ func (w *walk) receive() {
 	}
 }
 
-// pick gives some handle of the past, and the message if it is there still. nil: nothing was received yet.
+// pick returns a random recent receipt handle and its message, which is nil if it has been deleted. The handle is empty
+// if nothing has been received yet.
 func (w *walk) pick() (handle string, k *kept) {
 	if len(w.past) == 0 {
 		return "", nil

@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/sqsd"
 )
 
-// full is a queue with as many messages in flight as can be, and two more waiting.
+// full creates a queue that is at its in-flight limit and has two more messages waiting.
 func full(t *testing.T, name string, attributes fields) (h *harness, handle string) {
 	t.Helper()
 	const limit = 12
@@ -30,7 +30,7 @@ func full(t *testing.T, name string, attributes fields) (h *harness, handle stri
 	return h, handle
 }
 
-// The service's documentation: a short poll is an error, a long poll is none.
+// At the in-flight limit, a short poll fails, whereas a long poll just returns no messages. See
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-queues.html
 func TestInFlightLimitOfAStandardQueue(t *testing.T) {
 	t.Parallel()
@@ -49,7 +49,7 @@ func TestInFlightLimitOfAStandardQueue(t *testing.T) {
 	})
 }
 
-// A long poll that waits at the limit gets what a delete makes room for.
+// A long poll that is blocked by the in-flight limit receives a message as soon as a delete frees up capacity.
 func TestLongPollAtTheLimitWakes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

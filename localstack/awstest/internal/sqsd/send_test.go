@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// A number is decimal and bounded: nothing that only a library for numbers would take, and nothing that would keep it
-// busy.
+// A Number attribute must be a decimal within the SQS limits. The server rejects other formats that a math library
+// would accept, as well as huge exponents that would be expensive to parse.
 func TestNumbersAsAttributes(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -32,7 +32,7 @@ func TestNumbersAsAttributes(t *testing.T) {
 	}
 }
 
-// Values that no SDK sends must be rejected, not break the server.
+// The server must reject values that no SDK would send, rather than crash on them.
 func TestSystemAttributesWithoutValue(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -53,7 +53,7 @@ func TestSystemAttributesWithoutValue(t *testing.T) {
 	}, "InvalidParameterValue")
 }
 
-// An entry that is too large counts in the batch's size: the whole batch is rejected.
+// An oversized entry counts toward the total batch size, so the whole batch is rejected.
 func TestOversizeEntryIsAnOversizeBatch(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -66,7 +66,7 @@ func TestOversizeEntryIsAnOversizeBatch(t *testing.T) {
 	}
 }
 
-// A URL with another account's number is not this account's queue.
+// A queue URL with a different account ID does not resolve to this account's queue of the same name.
 func TestQueueURLNamesTheAccount(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)

@@ -19,7 +19,7 @@ func number(t testing.TB, s string) attr.Number {
 	return n
 }
 
-// Order must be numeric both in Cmp and in the key encoding, over every sign and size.
+// Both Cmp and the key encoding must sort numerically, regardless of sign and magnitude.
 func TestNumbersSortNumerically(t *testing.T) {
 	t.Parallel()
 	ordered := []string{
@@ -68,7 +68,7 @@ func TestArithmeticIsExact(t *testing.T) {
 	}
 }
 
-// FuzzNumber compares parsing, printing, order and sums with math/big.
+// FuzzNumber checks parsing, formatting, comparison and addition against math/big.
 func FuzzNumber(f *testing.F) {
 	for _, s := range []string{
 		"0", "-0", "1e3", "1.50", ".5", "5.", "+7", "1e-130", "9e125", "--1", "e", "1e", "1e+", "0x1", "1_0", "Inf",
@@ -82,7 +82,7 @@ func FuzzNumber(f *testing.F) {
 		}
 		want, ok := new(big.Rat).SetString(s)
 		if !ok {
-			if n.String() != "0" { // math/big gives up on a zero with a huge exponent
+			if n.String() != "0" { // math/big cannot parse a zero with a huge exponent.
 				t.Fatalf("%q is no number, got %s", s, n)
 			}
 			return

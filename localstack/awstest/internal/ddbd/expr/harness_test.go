@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/expr"
 )
 
-// item reads an item written with single quotes.
+// item parses an item from JSON that uses single quotes in place of double quotes.
 func item(t testing.TB, text string) attr.Item {
 	t.Helper()
 	var i attr.Item
@@ -19,7 +19,7 @@ func item(t testing.TB, text string) attr.Item {
 	return i
 }
 
-// params offers #n placeholders and values of every type that tests use.
+// params returns the name and value placeholders that the test expressions use.
 func params(t testing.TB) *expr.Placeholders {
 	t.Helper()
 	p, err := expr.NewPlaceholders(

@@ -63,7 +63,7 @@ func TestUpdateFaults(t *testing.T) {
 	}
 }
 
-// A stored item may be read while an update of it is computed, so Apply must not touch it.
+// A stored item may be read while an update to it is being computed, so Apply must not modify its input.
 func TestApplyLeavesTheItemAlone(t *testing.T) {
 	t.Parallel()
 	before := item(t, `{'l':{'L':[{'S':'a'},{'M':{'k':{'N':'1'}}}]},'ss':{'SS':['x','z']},'n':{'N':'1'}}`)
@@ -180,8 +180,7 @@ func TestKeyConditions(t *testing.T) {
 	}
 }
 
-// FuzzParse looks for panics and for faults that the parser finds too late, at
-// evaluation: whatever parses must evaluate.
+// FuzzParse checks that parsing never panics, and that any expression that parses can be evaluated without panicking.
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{
 		"a = :s", "NOT (a < :s OR size(m.k[0]) >= :five) AND n BETWEEN :one AND :ten",
