@@ -40,7 +40,7 @@ func TestAdviceOffersARetryOnlyOnceASearchCounts(t *testing.T) {
 			rec := b.load("a")
 			rec.Recovery.ReconcileGroup = "refunds"
 			if got := b.StatusText(rec); got != status || b.Advise(rec).ConfigSnippet != "" {
-				t.Errorf("got %q, %+v; want %q, and no word of a renamed queue", got, b.Advise(rec), status)
+				t.Errorf("got %q, %+v; want %q and no mention of a renamed queue", got, b.Advise(rec), status)
 			}
 			_, err := b.PlanDecision(rec, retryAll)
 			if !errors.Is(err, dedupe.ErrNotAllowed) || !strings.Contains(err.Error(), searchTime) {
@@ -49,7 +49,7 @@ func TestAdviceOffersARetryOnlyOnceASearchCounts(t *testing.T) {
 			for _, want := range []string{c.verbs, "[resolve allow-retry terminate resolve]"} {
 				verbs, text := fmt.Sprint(checkChoices(t, b.Client, rec)), fmt.Sprint(b.Advise(rec).Text)
 				if verbs != want || !strings.Contains(text, searchTime) {
-					t.Errorf("%s: got %s and %s, want %s and the time to search", status, verbs, text, want)
+					t.Errorf("%s: got %s and %s, want %s and the earliest search time", status, verbs, text, want)
 				}
 				time.Sleep(time.Hour)
 			}
@@ -69,7 +69,7 @@ func TestLateConfirmationOfAnEarlyTerminationOnlyStops(t *testing.T) {
 		}
 		time.Sleep(2 * time.Hour)
 		if after := must(b.DecideAsPlanned(t.Context(), plan, dec)); !after.HasUnknownOutcome() {
-			t.Errorf("got %+v, want it in doubt", after)
+			t.Errorf("got %+v, want the outcome to remain unknown", after)
 		}
 	})
 }
@@ -121,7 +121,7 @@ func TestImportDoesNotCountAnEarlyTerminationAsSettled(t *testing.T) {
 		b.insist("a", triage.ActionTerminate)
 		plan := must(b.PlanImportAsTerminated(t.Context(), []dedupe.Key{job("a")}, triage.RateAndProgressOptions{}))
 		if plan.Terminated != 0 || len(plan.Unresolved) != 1 {
-			t.Errorf("got %+v, want it unresolved", plan)
+			t.Errorf("got %+v, want the key to be unresolved", plan)
 		}
 	})
 }

@@ -23,7 +23,7 @@ func TestABatchRejectsDeadLettersThatMustStay(t *testing.T) {
 	} {
 		err := new(triage.DeadLetterBatch).RedriveOne(t.Context(), triage.DeadLetter{Outcome: fate}, ann, in)
 		if !errors.Is(err, dedupe.ErrNotAllowed) {
-			t.Errorf("fate %d: got %v, want %v", fate, err, dedupe.ErrNotAllowed)
+			t.Errorf("outcome %d: got %v, want %v", fate, err, dedupe.ErrNotAllowed)
 		}
 	}
 }
@@ -79,10 +79,10 @@ func TestARedriveWritesNoRecord(t *testing.T) {
 			for _, reason := range dlqmeta.Reasons() {
 				sent, err := b.redrive(reason, time.Time{}, func() {})
 				if b.load("x").Revision != before.Revision {
-					t.Fatalf("%s, %s: the record has changed", name, reason)
+					t.Fatalf("%s, %s: the redrive modified the record", name, reason)
 				}
 				if sent != (err == nil) || reason == deadletter.Exhausted && sent != c.goes {
-					t.Errorf("%s, %s: sent %t with the error %v", name, reason, sent, err)
+					t.Errorf("%s, %s: unexpected result: sent = %t, err = %v", name, reason, sent, err)
 				}
 			}
 		})
@@ -98,7 +98,7 @@ func TestADeadLetterThatWasReplacedStaysAfterItsRecordHasExpired(t *testing.T) {
 		} {
 			for _, runBy := range []time.Time{{}, time.Now().Add(-time.Hour)} {
 				if sent, err := b.redrive(reason, runBy, func() {}); sent || !errors.Is(err, dedupe.ErrNotAllowed) {
-					t.Errorf("%s, to run by %v: sent %t with %v, want a rejection", reason, runBy, sent, err)
+					t.Errorf("%s, run deadline %v: sent = %t, err = %v; want a rejection", reason, runBy, sent, err)
 				}
 			}
 		}
@@ -110,7 +110,7 @@ func TestADeadLetterStaysIfItsJobIsTerminatedAfterThePreview(t *testing.T) {
 		b.exhaustJobs("x")
 		sent, err := b.redrive(deadletter.Exhausted, time.Time{}, func() { b.insist("x", triage.ActionTerminate) })
 		if sent || !errors.Is(err, store.ErrConflict) {
-			t.Errorf("sent %t with %v, want a conflict", sent, err)
+			t.Errorf("sent = %t, err = %v; want a conflict", sent, err)
 		}
 	})
 }

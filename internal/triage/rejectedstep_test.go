@@ -31,7 +31,7 @@ func (b backlog) wantListedAs(when, status string) {
 		got += b.StatusText(rec)
 	}
 	if err != nil || got != status {
-		b.t.Errorf("%s: got the list %q and %v, want %q", when, got, err, status)
+		b.t.Errorf("%s: got listed statuses %q and error %v, want %q", when, got, err, status)
 	}
 }
 
@@ -42,13 +42,13 @@ func TestRejectedStepNeedsAttentionUntilARollbackFinishesIt(t *testing.T) {
 		tooMany = append(tooMany, fmt.Sprint("pay/inv_", i))
 	}
 	for name, deployed := range map[string]handler{
-		"renamed":    runsSteps("hold", "charge"),
-		"moved":      runsSteps("pay", "hold"),
-		"left out":   runsSteps("hold"),
-		"repeated":   runsSteps("hold", "hold"),
-		"a bad name": runsSteps("pay back"),
-		"too many":   runsSteps(tooMany...),
-		"a panic with its error": func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		"renamed":        runsSteps("hold", "charge"),
+		"reordered":      runsSteps("pay", "hold"),
+		"omitted":        runsSteps("hold"),
+		"repeated":       runsSteps("hold", "hold"),
+		"invalid name":   runsSteps("pay back"),
+		"too many steps": runsSteps(tooMany...),
+		"handler panics with the step error": func(ctx context.Context, op *dedupe.Operation) (string, error) {
 			return must(runsSteps("charge")(ctx, op)), nil
 		},
 	} {
@@ -104,13 +104,13 @@ func TestAdviceForARejectedStepIsToRollBack(t *testing.T) {
 			advice := b.Advise(b.load("x"))
 			for _, want := range []string{says, "roll it back", "“hold” took effect", "don't do the work by hand"} {
 				if !strings.Contains(fmt.Sprint(advice.Text), want) || !advice.Cause.NeedsAttention() {
-					t.Errorf("got %+v, want it to need attention, and to say %q", advice, want)
+					t.Errorf("got %+v, want a cause that needs attention and text containing %q", advice, want)
 				}
 			}
 			for _, s := range advice.Suggestions {
 				_, err := b.PlanDecision(b.load("x"), triage.Decision{Action: s.Action, Step: s.Step})
 				if err != nil && s.Action != triage.ActionRedrive {
-					t.Errorf("the suggestion %+v fails: %v", s, err)
+					t.Errorf("planning suggested action %+v: %v", s, err)
 				}
 			}
 		})

@@ -31,7 +31,7 @@ func TestToolsWarnAfterARejectedSuccess(t *testing.T) {
 				b.exhaust(job("x"), recovery, failsInStep(busy))
 				b.wantSuccessWarning("after further failures", true)
 				b.insist("x", triage.ActionResolve)
-				b.wantSuccessWarning("after the completion", false)
+				b.wantSuccessWarning("after completion", false)
 			})
 		})
 	}
@@ -86,11 +86,11 @@ func (b backlog) wantSuccessWarning(when string, want bool) {
 	}
 	for action, text := range texts {
 		if strings.Contains(text, "may have paid outside a step") != want {
-			b.t.Errorf("%s: %s says %q, want a warning: %t", when, action, text, want)
+			b.t.Errorf("%s: %s text is %q, want warning = %t", when, action, text, want)
 		}
 	}
 	if letter.NeedsWarning() != want {
-		b.t.Errorf("%s: got a risky redrive: %t, want %t", when, letter.NeedsWarning(), want)
+		b.t.Errorf("%s: NeedsWarning() = %t, want %t", when, letter.NeedsWarning(), want)
 	}
 	if len(rec.Reason) > rules.MaxReasonBytes {
 		b.t.Errorf("%s: got a reason of %d bytes, want at most %d", when, len(rec.Reason), rules.MaxReasonBytes)

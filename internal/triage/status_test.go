@@ -27,11 +27,11 @@ func TestOnlyAnOperationWithoutAnEffectIsAdvisedANewKey(t *testing.T) {
 			rec := b.load(id)
 			text := strings.Join(b.Advise(rec).Text, " ")
 			if !strings.Contains(text, "declined the step “pay”") || strings.Contains(text, "took effect") {
-				t.Errorf("%s: got %q, want the decline, and no claim of an effect", id, text)
+				t.Errorf("%s: got %q, want it to mention the decline and not claim a side effect", id, text)
 			}
 			state := b.StateOf(rec)
 			if strings.Contains(text, "send it again") != unpaid || (state == dedupe.StateDeclined) != unpaid {
-				t.Errorf("%s: got the state %s and %q; want declined and a new key: %v", id, state, text, unpaid)
+				t.Errorf("%s: got state %s and %q; want declined with advice to resend = %v", id, state, text, unpaid)
 			}
 		}
 	})
@@ -78,7 +78,7 @@ func TestListFindsEachRecordInTheStateThatItShows(t *testing.T) {
 				status, _ := dedupe.StatusOf[any](t.Context(), b.Dedupe, rec.Key)
 				text := b.StatusText(rec)
 				if status.State != state || !strings.HasPrefix(text, triage.StateName(state)) {
-					t.Errorf("%s: got %s and the text %q, want %s", rec.Key.ID, status.State, text, state)
+					t.Errorf("%s: got state %s and text %q, want %s", rec.Key.ID, status.State, text, state)
 				}
 			}
 		}
@@ -87,7 +87,7 @@ func TestListFindsEachRecordInTheStateThatItShows(t *testing.T) {
 		}
 		const retried = "It will run again when its message arrives, so don't do the work by hand."
 		if text := b.Advise(b.load("retried")).Text; !slices.Contains(text, retried) {
-			t.Errorf("got the advice %q, want it to say that the operation will be retried", text)
+			t.Errorf("got advice %q, want it to say that the operation will be retried", text)
 		}
 	})
 }

@@ -52,7 +52,7 @@ func TestTerminateNeedsVerifiedUnlessTheRecordRulesOutAnEffect(t *testing.T) {
 			after := b.load("x")
 			ran := deliver(t.Context(), b.Client, rec.Key, nil)
 			if ran || after.State != store.StateTerminated || after.Partial() != rec.Partial() {
-				t.Errorf("%s: got %+v, want it terminated with its completed steps, and no run", name, after)
+				t.Errorf("%s: got %+v, want it terminated, completed steps kept, and the handler not run", name, after)
 			}
 		})
 	}
@@ -69,7 +69,7 @@ func TestATerminatedQueuedKeyOutlastsItsMessage(t *testing.T) {
 			b.wantAudited("x", triage.ActionTerminate, store.StateTerminated)
 			time.Sleep(want)
 			if deliver(t.Context(), b.Client, job("x"), nil) || !after.ExpiresAt.Equal(plan.After.ExpiresAt) {
-				t.Errorf("it expires at %v, and in the preview at %v; want no run for %v",
+				t.Errorf("got expiry %v, previewed expiry %v; want them equal and the handler blocked for %v",
 					after.ExpiresAt, plan.After.ExpiresAt, want)
 			}
 		})
@@ -120,7 +120,7 @@ func TestAWrongImportRunsOnlyAfterItsTermination(t *testing.T) {
 		b.insist("x", triage.ActionTerminate, triage.ActionAllowRetry)
 		ran := deliver(t.Context(), b.Client, job("x"), nil)
 		if !ran || b.load("x").Downstream.KeyEpoch <= rules.MaxLostKeyRotations {
-			t.Errorf("got %+v, want a run with keys that no lost record has used", b.load("x"))
+			t.Errorf("got %+v, want the handler to run with downstream keys that no lost record used", b.load("x"))
 		}
 	})
 }

@@ -134,7 +134,7 @@ func (w *tableWalk) align(kind string, keys []fields) {
 		if err != nil {
 			w.Fatal(err)
 		}
-		w.compare(kind+"-stored", "the item after it", written(ours), written(theirs))
+		w.compare(kind+"-stored", "stored item after the call", written(ours), written(theirs))
 	}
 }
 

@@ -232,7 +232,7 @@ func (s *side) receive(fifo bool) string {
 	for _, m := range out.Messages {
 		var number int
 		if _, err := fmt.Sscanf(*m.Body, "m%d", &number); err != nil {
-			return "a body that was never sent: " + *m.Body
+			return "unexpected message body: " + *m.Body
 		}
 		delete(s.released, number)
 		s.held[number] = m.ReceiptHandle

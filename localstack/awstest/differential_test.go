@@ -46,7 +46,7 @@ func endpointOf(t *testing.T, variable string) (url, name string) {
 	}
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		t.Fatalf("nothing responds at %s: %v", variable, err)
+		t.Fatalf("cannot reach the server at %s: %v", variable, err)
 	}
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
@@ -86,7 +86,7 @@ type pair struct {
 func newPair(t *testing.T, other string, known known) *pair {
 	t.Helper()
 	n := 1 + basetest.FirstSeed(t)
-	t.Logf("against %s", other)
+	t.Logf("comparing awstest with %s", other)
 	return &pair{T: t, Rand: rand.New(rand.NewPCG(n, 0)), other: other, known: known, met: map[string]bool{}}
 }
 
@@ -99,7 +99,7 @@ func (p *pair) compare(kind, call, ours, theirs string) {
 	case p.known[kind] != "":
 		p.met[kind] = true
 	default:
-		p.Fatalf("%s: %s\n  awstest: %s\n%9s: %s\nbefore it:\n  %s", kind, call, ours, p.other, theirs,
+		p.Fatalf("%s: %s\n  awstest: %s\n%9s: %s\npreceding calls:\n  %s", kind, call, ours, p.other, theirs,
 			strings.Join(p.history[max(0, len(p.history)-12):len(p.history)-1], "\n  "))
 	}
 }
@@ -112,7 +112,7 @@ func (p *pair) finish() {
 	}
 	for kind, reason := range p.known {
 		if !p.met[kind] && !strings.HasPrefix(reason, "sometimes ") && !p.known.leavesOut(kind) {
-			p.Errorf("%s responded to %s as awstest does throughout, although it is listed: %s", p.other, kind, reason)
+			p.Errorf("%s always matched awstest for %s, but a known difference is listed: %s", p.other, kind, reason)
 		}
 	}
 }
@@ -126,7 +126,7 @@ func rejected(err error) string {
 	}
 	e, ok := errors.AsType[smithy.APIError](err)
 	if !ok {
-		return "no API error: " + err.Error()
+		return "not an API error: " + err.Error()
 	}
 	code := strings.TrimPrefix(e.ErrorCode(), "AWS.SimpleQueueService.")
 	return "error " + strings.TrimSuffix(code, "Exception")
@@ -143,34 +143,34 @@ func sorted(list []string) string {
 // each operation's page under https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/.
 func knownSQS(server, queue string) known {
 	both := known{
-		"invalid-eleven-attributes": "it takes more than ten attributes",
-		"invalid-empty-attribute":   "it takes attributes without a value",
-		"invalid-no-number":         "it takes a Number that is none",
+		"invalid-eleven-attributes": "accepts more than ten attributes",
+		"invalid-empty-attribute":   "accepts attributes without a value",
+		"invalid-no-number":         "accepts a non-numeric Number attribute",
 	}
 	if queue == "fifo" {
-		both["extend-released"] = "it hides a message that is not in flight, for which SQS documents MessageNotInflight"
+		both["extend-released"] = "hides a message that is not in flight instead of returning MessageNotInflight"
 		// The AWS page using-messagegroupid-property.html can be read as supporting this behavior, but responses
 		// recorded from real SQS match awstest.
-		both["release-of-several"] = "left out: a first message that is nacked waits for those of its group " +
-			"that are in flight"
+		both["release-of-several"] = "left out: does not redeliver a group's first message after a nack " +
+			"while others in the group are in flight"
 	}
 	switch server {
 	case "ministack":
 		maps.Copy(both, known{
-			"invalid-type-of-attribute": "it takes any type of attribute",
-			"delete-again":              "it rejects a second delete, which SQS lets pass",
+			"invalid-type-of-attribute": "accepts any attribute type",
+			"delete-again":              "rejects a repeated delete, which SQS accepts",
 		})
 		if queue == "standard" {
-			both["invalid-long-delay"] = "it takes delays above 900 seconds"
+			both["invalid-long-delay"] = "accepts delays above 900 seconds"
 		}
 		return both
 	case "moto":
 		maps.Copy(both, known{
-			"invalid-empty-body":        "it takes empty bodies",
-			"invalid-control-character": "it takes characters that XML forbids",
+			"invalid-empty-body":        "accepts empty bodies",
+			"invalid-control-character": "accepts characters that XML forbids",
 		})
 		if queue == "fifo" {
-			both["send-duplicate"] = "left out: it delivers duplicates in other groups, and gives each an id of its own"
+			both["send-duplicate"] = "left out: delivers duplicates sent to other groups, and gives each a new ID"
 		}
 		return both
 	default:
@@ -184,42 +184,42 @@ func knownSQS(server, queue string) known {
 // updates, see Expressions.UpdateExpressions.html and API_UpdateItem.html.
 func knownDynamo(server string) known {
 	const (
-		absent     = "left out: it takes two absent attributes for equal; an absent one equals nothing"
-		characters = "left out: it counts characters"
-		noItem     = "a failed condition never comes with the item"
-		rounds     = "left out: it rounds sums of more than 38 digits, which DynamoDB rejects"
-		taking     = "sometimes a REMOVE or DELETE makes an item that is not there"
-		whole      = "sometimes it shows whole lists and maps, not the parts that were updated"
+		absent     = "left out: treats two missing attributes as equal, but they should never compare equal"
+		characters = "left out: counts characters instead of bytes"
+		noItem     = "does not return the item when a condition fails"
+		rounds     = "left out: rounds sums of more than 38 digits, which DynamoDB rejects"
+		taking     = "sometimes creates a missing item on REMOVE or DELETE"
+		whole      = "sometimes returns whole lists and maps instead of only the updated parts"
 	)
 	switch server {
 	case "ministack":
 		return known{
 			"s = n":                   absent,
 			"size(s) > :one":          characters,
-			"38-digits":               "left out: it rounds sums to 28 digits",
-			"update-path":             "it passes over paths that lead nowhere, which DynamoDB rejects",
-			"update-path-stored":      "as above",
+			"38-digits":               "left out: rounds sums to 28 digits",
+			"update-path":             "ignores invalid document paths, which DynamoDB rejects",
+			"update-path-stored":      "stores the result of an update with an invalid document path",
 			"update-path-UPDATED_NEW": whole,
 			"update-path-UPDATED_OLD": whole,
 			"update-take-ALL_NEW":     taking,
 			"update-take-stored":      taking,
-			"update-take":             "sometimes it passes over paths that lead nowhere, which DynamoDB rejects",
+			"update-take":             "sometimes ignores invalid document paths, which DynamoDB rejects",
 			"update-take-UPDATED_NEW": whole,
 			"update-take-UPDATED_OLD": whole,
 		}
 	case "moto":
 		return known{
 			"s = n":                   absent,
-			"size(s) > :one":          "left out: status 500 where the attribute is absent",
-			"size(l) > :one":          "left out: status 500 where the attribute is absent",
+			"size(s) > :one":          "left out: returns status 500 if the attribute is missing",
+			"size(l) > :one":          "left out: returns status 500 if the attribute is missing",
 			"38-digits":               rounds,
-			"update-UPDATED_NEW":      "it shows the key too",
-			"update-UPDATED_OLD":      "it does not show what ADD and DELETE changed",
+			"update-UPDATED_NEW":      "also returns the key attributes",
+			"update-UPDATED_OLD":      "omits attributes changed by ADD and DELETE",
 			"update-path-UPDATED_NEW": whole,
 			"update-path-UPDATED_OLD": whole,
-			"update-path":             "sometimes it passes over paths that lead nowhere, which DynamoDB rejects",
-			"update-path-stored":      "sometimes as above",
-			"update-take":             "sometimes it rejects a REMOVE of a path from an item that is not there",
+			"update-path":             "sometimes ignores invalid document paths, which DynamoDB rejects",
+			"update-path-stored":      "sometimes stores the result of an update with an invalid document path",
+			"update-take":             "sometimes rejects a REMOVE of a nested path if the item does not exist",
 			"update-take-ALL_NEW":     taking,
 			"update-take-stored":      taking,
 			"update-take-UPDATED_NEW": whole,
@@ -229,15 +229,15 @@ func knownDynamo(server string) known {
 		return known{
 			"s = n":                    absent,
 			"size(s) > :one":           characters,
-			"l = :list":                "left out: no list equals another",
-			"attribute_type(s, :type)": "left out: an empty string has no type",
-			"transact":                 "left out: it has no transactions",
+			"l = :list":                "left out: never treats two lists as equal",
+			"attribute_type(s, :type)": "left out: treats an empty string as having no type",
+			"transact":                 "left out: does not support transactions",
 			"38-digits":                rounds,
 			"put-rejection":            noItem,
 			"delete-rejection":         noItem,
 			"update-rejection":         noItem,
 			"update-path-rejection":    noItem,
-			"update-take":              "it rejects a REMOVE of a path from an item that is not there",
+			"update-take":              "rejects a REMOVE of a nested path if the item does not exist",
 			"update-take-ALL_NEW":      taking,
 			"update-take-stored":       taking,
 			"update-take-rejection":    noItem,

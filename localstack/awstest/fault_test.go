@@ -131,7 +131,7 @@ func broken(t *testing.T, err error) {
 		return
 	}
 	if strings.Contains(err.Error(), "api error") || !retry.NewStandard().IsErrorRetryable(err) {
-		t.Errorf("got %v, want a broken connection that the SDK takes for worth another try", err)
+		t.Errorf("got %v, want a broken connection that the SDK considers retryable", err)
 	}
 }
 
@@ -146,11 +146,11 @@ func TestThrottleIsWhatTheServiceSays(t *testing.T) {
 		coded(h.T, sendErr, "ThrottlingException", "")
 		for _, err := range []error{err, sendErr} {
 			if !retry.NewStandard().IsErrorRetryable(err) {
-				h.Errorf("the SDK does not repeat %v", err)
+				h.Errorf("the SDK does not retry %v", err)
 			}
 		}
 		if n := h.server.CallCount("PutItem"); n < 3 {
-			h.Errorf("got %d tries, want the SDK's 3 or more", n)
+			h.Errorf("got %d attempts, want at least 3", n)
 		}
 		remove()
 		once := h.server.Inject(awstest.Throttle("PutItem").Once())
@@ -184,9 +184,9 @@ func TestDelayAndAClientThatGivesUp(t *testing.T) {
 		before, after time.Duration
 		applied       bool
 	}{
-		"before it is applied": {time.Minute, 0, false},
-		"after it was applied": {0, time.Minute, true},
-		"in the second wait":   {time.Second, time.Minute, true},
+		"before the call is applied": {time.Minute, 0, false},
+		"after the call is applied":  {0, time.Minute, true},
+		"during the second delay":    {time.Second, time.Minute, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(h *harness) {
@@ -219,7 +219,7 @@ func TestHooksRunAroundACall(t *testing.T) {
 		h.server.Inject(awstest.Fault{Operation: "PutItem", Before: look, After: look})
 		h.must(h.put(h.Context(), "tbl", "k"))
 		if len(seen) != 2 || seen[0] || !seen[1] {
-			h.Errorf("the item was there before and after: %v, want after", seen)
+			h.Errorf("item existed in the Before and After hooks: got %v, want [false true]", seen)
 		}
 		ctx, cancel := context.WithCancel(h.Context())
 		h.server.Inject(awstest.Fault{
@@ -227,7 +227,7 @@ func TestHooksRunAroundACall(t *testing.T) {
 		})
 		_, err := h.dynamo.DeleteItem(ctx, &dynamodb.DeleteItemInput{TableName: aws.String("tbl"), Key: item("k")})
 		if !errors.Is(err, context.Canceled) || !h.has("tbl", "k", true) {
-			h.Errorf("got %v, want the context's error and the item", err)
+			h.Errorf("got %v, want context.Canceled and the item not deleted", err)
 		}
 	})
 }
@@ -252,7 +252,7 @@ func TestFailEntries(t *testing.T) {
 	out, err = h.sendBatch(q, entry("a", "1"))
 	h.must(err)
 	if got, want := failures(out.Failed), "a:InvalidParameterValue:true"; got != want || len(out.Successful) != 0 {
-		t.Errorf("got failures %s, successes %v, want %s alone", got, out.Successful, want)
+		t.Errorf("got failures %s, successes %v, want only %s", got, out.Successful, want)
 	}
 	h.server.Inject(awstest.FailEntries("SendMessageBatch", false, 0).Once())
 	out, err = h.sendBatch(q, entry("a", "1"), entry("b", "\x01"), entry("c", "3"))
@@ -260,7 +260,7 @@ func TestFailEntries(t *testing.T) {
 	got := failures(out.Failed)
 	if !strings.Contains(got, "a:InternalError:false") ||
 		!strings.Contains(got, "b:InvalidMessageContents:true") || len(out.Failed) != 2 {
-		t.Errorf("got failures %s, want a's and b's", got)
+		t.Errorf("got failures %s, want entries a and b to fail", got)
 	}
 	h.wantBodies(h.receive(q), "3")
 }
@@ -312,12 +312,12 @@ func TestFaultHitsWhatItMatches(t *testing.T) {
 	h.server.Inject(f)
 	h.must(h.put(t.Context(), "tbl", "good")) // A call that does not match does not consume the fault.
 	if h.has("tbl", "bad", true) {
-		t.Error("there is an item of that name")
+		t.Error("the item exists before it was written")
 	}
 	coded(t, h.put(t.Context(), "tbl", "bad"), "Injected", "")
 	h.must(h.put(t.Context(), "tbl", "bad"))
 	if got, want := strings.Join(asked, ", "), "dynamodb PutItem, dynamodb PutItem"; got != want {
-		t.Errorf("asked about %s, want %s", got, want)
+		t.Errorf("Match was called for %s, want %s", got, want)
 	}
 }
 
@@ -363,6 +363,6 @@ func TestFaultHitsExactlyItsTimesUnderConcurrency(t *testing.T) {
 	}
 	wg.Wait()
 	if failed.Load() != 10 || matched != 10 {
-		t.Errorf("got %d failures of %d matches, want 10", failed.Load(), matched)
+		t.Errorf("got %d failures and %d matches, want 10 of each", failed.Load(), matched)
 	}
 }

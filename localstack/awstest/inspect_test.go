@@ -58,7 +58,7 @@ func TestQueueIsLookedAtWithoutReceiving(t *testing.T) {
 			ReceiveCount: 1, InFlight: true, Group: "g",
 		}
 		if diff := testdiff.Diff(q[0], want); diff != "" {
-			h.Errorf("the message differs %s", diff)
+			h.Errorf("message mismatch %s", diff)
 		}
 		m := q[2]
 		if m.Body != "delayed" || !m.VisibleAt.Equal(start.Add(10*time.Second)) || m.InFlight || m.ReceiveCount != 0 {
@@ -110,7 +110,7 @@ func TestCalls(t *testing.T) {
 		h.server.ResetCalls()
 		if len(h.server.Calls()) != 0 || h.server.CallCount("") != 0 || h.server.CallCount("PutItem") != 0 ||
 			len(calls) != 4 {
-			h.Error("calls were not forgotten, or those handed out changed")
+			h.Error("ResetCalls did not clear the calls, or it modified a previously returned slice")
 		}
 	})
 }
@@ -162,16 +162,16 @@ func TestStaleReads(t *testing.T) {
 		h.must(h.put(h.Context(), "tbl", "k"))
 		time.Sleep(time.Second)
 		if h.has("tbl", "k", false) || !h.has("tbl", "k", true) {
-			h.Error("want a stale read without the item, and a consistent one with it")
+			h.Error("want the item to be missing from a stale read but present in a consistent read")
 		}
 		time.Sleep(time.Second)
 		if !h.has("tbl", "k", false) {
-			h.Error("want the item after the time that reads are stale")
+			h.Error("the item is still missing after the read lag elapsed")
 		}
 		h.must(h.put(h.Context(), "tbl", "k2"))
 		h.server.SetReadLag(0)
 		if !h.has("tbl", "k2", false) {
-			h.Error("want the item when reads are no longer stale")
+			h.Error("the item is still missing after the read lag was set to zero")
 		}
 	})
 }
@@ -194,10 +194,10 @@ func TestDeleteExpired(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute)
 		if !h.has("tbl", "k0", true) {
-			h.Error("expired items stay until they are deleted")
+			h.Error("the expired item disappeared before DeleteExpired was called")
 		}
 		if n := h.server.DeleteExpired(time.Now()); n != 1 || h.has("tbl", "k0", true) || !h.has("tbl", "k1", true) {
-			h.Errorf("deleted %d, want the one that is expired", n)
+			h.Errorf("deleted %d items, want only the expired one", n)
 		}
 	})
 }
@@ -223,7 +223,7 @@ func TestTableIsLookedAtWithoutACall(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	if h.server.Items("tbl") != nil {
-		t.Error("want no table before it is made")
+		t.Error("Items returned non-nil before the table was created")
 	}
 	h.table("tbl")
 	if got := h.server.Items("tbl"); got == nil || len(got) != 0 {
@@ -252,13 +252,13 @@ func TestTableIsLookedAtWithoutACall(t *testing.T) {
 		"bs": [][]byte{{3}}, "l": []any{map[string]any{"pk": "in"}},
 	}}
 	if diff := testdiff.Diff(got, want); diff != "" {
-		t.Errorf("the items differ %s", diff)
+		t.Errorf("items mismatch %s", diff)
 	}
 	got[0]["pk"], got[0]["b"].([]byte)[0] = "changed", 9
 	if again := h.server.Items("tbl")[0]; again["pk"] != "k" || again["b"].([]byte)[0] != 1 {
-		t.Error("what a test does to the items it looked at reached the table")
+		t.Error("modifying the returned items changed the table")
 	}
 	if n := h.server.CallCount(""); n != 0 || h.server.Usage("tbl") != before {
-		t.Errorf("looking made %d calls and cost %+v", n, h.server.Usage("tbl"))
+		t.Errorf("got %d calls and usage %+v after Items, want no calls and unchanged usage", n, h.server.Usage("tbl"))
 	}
 }

@@ -162,7 +162,7 @@ func TestHealth(t *testing.T) {
 		t.Errorf("got %d %s, want 200 and both services running", status, body)
 	}
 	if n := server.CallCount(""); n != 0 {
-		t.Errorf("got %d calls, want none: it is no call of a service", n)
+		t.Errorf("got %d calls, want none because a health check is not an API call", n)
 	}
 }
 
@@ -196,13 +196,13 @@ func TestRequestsThatNoServiceKnows(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
 	for name, c := range map[string]struct{ target, body, want string }{
-		"no target":         {"", "{}", "UnknownOperationException"},
-		"another service":   {"Kinesis_20131202.PutRecord", "{}", "UnknownOperationException"},
-		"unknown operation": {"AmazonSQS.Nope", "{}", "UnknownOperationException"},
-		"of DynamoDB too":   {"DynamoDB_20120810.Nope", "{}", "UnknownOperationException"},
-		"no JSON":           {"AmazonSQS.SendMessage", "<xml>", "SerializationException"},
-		"wrong type":        {"AmazonSQS.SendMessage", `{"MessageBody":1}`, "SerializationException"},
-		"empty body":        {"AmazonSQS.SendMessage", "", "SerializationException"},
+		"no target":           {"", "{}", "UnknownOperationException"},
+		"unknown service":     {"Kinesis_20131202.PutRecord", "{}", "UnknownOperationException"},
+		"unknown SQS op":      {"AmazonSQS.Nope", "{}", "UnknownOperationException"},
+		"unknown DynamoDB op": {"DynamoDB_20120810.Nope", "{}", "UnknownOperationException"},
+		"invalid JSON":        {"AmazonSQS.SendMessage", "<xml>", "SerializationException"},
+		"wrong type":          {"AmazonSQS.SendMessage", `{"MessageBody":1}`, "SerializationException"},
+		"empty body":          {"AmazonSQS.SendMessage", "", "SerializationException"},
 	} {
 		status, body := post(t, server.Client(), "http://aws.invalid", c.target, strings.NewReader(c.body))
 		if status != http.StatusBadRequest || !strings.Contains(body, c.want) {
@@ -230,7 +230,7 @@ func TestHugeBody(t *testing.T) {
 		}
 	}
 	if n := len(server.Calls()); n != 0 {
-		t.Errorf("%d requests that could not be read are among the calls", n)
+		t.Errorf("%d unreadable requests were recorded as calls, want 0", n)
 	}
 }
 

@@ -90,7 +90,7 @@ func TestDeadLetterWakesALongPollOfItsQueue(t *testing.T) {
 		})
 		h.wantBodies(got, "m")
 		if took != 2*time.Second {
-			h.Errorf("got it after %v, want 2s", took)
+			h.Errorf("received the message after %v, want 2s", took)
 		}
 	})
 }
@@ -100,18 +100,18 @@ func TestRedrivePolicyIsChecked(t *testing.T) {
 	h := newHarness(t)
 	dead, fifo := h.queue("dead"), h.queue("dead.fifo", "FifoQueue", "true")
 	for name, policy := range map[string]string{
-		"no such target":  redriveTo("arn:aws:sqs:us-east-1:000000000000:none", 3),
-		"no ARN":          redriveTo("dead", 3),
-		"another region":  redriveTo("arn:aws:sqs:eu-west-1:000000000000:dead", 3),
-		"count too low":   redriveTo(h.arn(dead), 0),
-		"count too high":  redriveTo(h.arn(dead), 1001),
-		"no JSON":         "dead",
-		"no count":        `{"deadLetterTargetArn":"` + h.arn(dead) + `"}`,
-		"the other type":  redriveTo(h.arn(fifo), 3),
-		"count no number": redriveTo(h.arn(dead), `"x"`),
+		"no such target":      redriveTo("arn:aws:sqs:us-east-1:000000000000:none", 3),
+		"invalid ARN":         redriveTo("dead", 3),
+		"different region":    redriveTo("arn:aws:sqs:eu-west-1:000000000000:dead", 3),
+		"count too low":       redriveTo(h.arn(dead), 0),
+		"count too high":      redriveTo(h.arn(dead), 1001),
+		"invalid JSON":        "dead",
+		"missing count":       `{"deadLetterTargetArn":"` + h.arn(dead) + `"}`,
+		"queue type mismatch": redriveTo(h.arn(fifo), 3),
+		"non-numeric count":   redriveTo(h.arn(dead), `"x"`),
 	} {
 		if err := h.create("work", "RedrivePolicy", policy); err == nil {
-			t.Errorf("%s: accepted", name)
+			t.Errorf("%s: invalid policy was accepted", name)
 		} else {
 			coded(t, err, "InvalidParameterValue", "RedrivePolicy")
 		}
@@ -122,7 +122,7 @@ func TestRedrivePolicyIsChecked(t *testing.T) {
 	typed[*types.QueueNameExists](t, h.create("work", "RedrivePolicy", redriveTo(h.arn(dead), 4)))
 	h.must(h.setAttributes(work, "RedrivePolicy", ""))
 	if p, ok := h.attributes(work)["RedrivePolicy"]; ok {
-		t.Errorf("got policy %q after it was taken away", p)
+		t.Errorf("got policy %q after it was removed", p)
 	}
 }
 

@@ -68,7 +68,7 @@ func TestSetQueueAttributesIsAllOrNothing(t *testing.T) {
 	q := h.queue("q")
 	typed[*types.InvalidAttributeName](t, h.setAttributes(q, "DelaySeconds", "5", "Nope", "1"))
 	if got := h.attributes(q, "DelaySeconds"); !maps.Equal(got, pairs("DelaySeconds", "0")) {
-		t.Errorf("got %v, want the delay of before alone", got)
+		t.Errorf("got %v, want only DelaySeconds, with its original value", got)
 	}
 }
 

@@ -64,7 +64,7 @@ func TestCancelledLongPollTakesNothing(t *testing.T) {
 		}
 		h.send(q, "m")
 		if m := h.one(q); receives(m) != 1 {
-			h.Errorf("got receive count %d, want 1: the dead poll took it", receives(m))
+			h.Errorf("got receive count %d, want 1: the canceled poll received the message", receives(m))
 		}
 	})
 }
@@ -88,7 +88,7 @@ func TestLongPollLearnsThatTheQueueIsGone(t *testing.T) {
 		h.must(err)
 		typed[*types.QueueDoesNotExist](h.T, <-got)
 		if took := time.Since(start); took != 0 {
-			h.Errorf("the poll learnt of it after %v, want at once", took)
+			h.Errorf("the poll returned %v after the queue was deleted, want immediately", took)
 		}
 	})
 }

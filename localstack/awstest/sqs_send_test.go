@@ -75,7 +75,7 @@ func TestAttributesAreReturnedWhenAskedFor(t *testing.T) {
 				t.Errorf("got attributes %q and system attributes %v, want %q and none", got, m.Attributes, want)
 			}
 			if (m.MD5OfMessageAttributes != nil) != (want != "") {
-				t.Errorf("got digest %v of %q", m.MD5OfMessageAttributes, want)
+				t.Errorf("got digest %v for attributes %q", m.MD5OfMessageAttributes, want)
 			}
 		})
 	}
@@ -86,23 +86,23 @@ func TestAttributesRejected(t *testing.T) {
 	h := newHarness(t)
 	q := h.queue("q")
 	for name, attributes := range map[string]values{
-		"empty name":             {"": text("x")},
-		"space":                  {"a b": text("x")},
-		"dot first":              {".a": text("x")},
-		"dot last":               {"a.": text("x")},
-		"two dots":               {"a..b": text("x")},
-		"AWS's prefix":           {"AWS.x": text("x")},
-		"Amazon's prefix":        {"amazon.x": text("x")},
-		"long name":              {strings.Repeat("a", 257): text("x")},
-		"type":                   {"a": value("Text", "x")},
-		"type like a known one":  {"a": value("Strings", "x")},
-		"empty value":            {"a": text("")},
-		"empty binary":           {"a": binary([]byte{})},
-		"not a number":           {"a": value("Number", "12a")},
-		"39 digits":              {"a": value("Number", strings.Repeat("1", 39))},
-		"control character":      {"a": text("\x02")},
-		"text in binary":         {"a": value("Binary", "x")},
-		"number without a digit": {"a": value("Number", "-.")},
+		"empty name":               {"": text("x")},
+		"space":                    {"a b": text("x")},
+		"leading dot":              {".a": text("x")},
+		"trailing dot":             {"a.": text("x")},
+		"consecutive dots":         {"a..b": text("x")},
+		"reserved AWS prefix":      {"AWS.x": text("x")},
+		"reserved Amazon prefix":   {"amazon.x": text("x")},
+		"long name":                {strings.Repeat("a", 257): text("x")},
+		"unknown type":             {"a": value("Text", "x")},
+		"type with a valid prefix": {"a": value("Strings", "x")},
+		"empty value":              {"a": text("")},
+		"empty binary":             {"a": binary([]byte{})},
+		"not a number":             {"a": value("Number", "12a")},
+		"39 digits":                {"a": value("Number", strings.Repeat("1", 39))},
+		"control character":        {"a": text("\x02")},
+		"Binary with string value": {"a": value("Binary", "x")},
+		"number without a digit":   {"a": value("Number", "-.")},
 	} {
 		_, err := h.trySend(q, "m", with(attributes))
 		coded(t, err, "InvalidParameterValue", "")
@@ -184,7 +184,7 @@ func TestSendBatchTakesDelaysAndAttributesOfEachEntry(t *testing.T) {
 		h.must(err)
 		for i, s := range out.Successful {
 			if (s.MD5OfMessageAttributes != nil) != (i == 1) {
-				h.Errorf("entry %s: got attributes' digest %v", *s.Id, s.MD5OfMessageAttributes)
+				h.Errorf("entry %s: unexpected attribute digest %v", *s.Id, s.MD5OfMessageAttributes)
 			}
 		}
 		if m := h.one(q); *m.MessageAttributes["k"].StringValue != "v" || *m.MessageId != *out.Successful[1].MessageId {

@@ -53,7 +53,7 @@ func TestMemoryTransportReadsAndClosesTheBody(t *testing.T) {
 	data := read(t, resp)
 	if resp.StatusCode != http.StatusOK || resp.ContentLength != int64(len(data)) ||
 		!strings.Contains(data, "QueueUrl") || resp.Request != req {
-		t.Errorf("got %v of %s, want the response with its length", resp, data)
+		t.Errorf("got %v with body %s, want a successful response with a matching ContentLength", resp, data)
 	}
 	if b.closed != 1 || len(req.Header) != len(before) {
 		t.Errorf("body closed %d times, header %v, want once and %v", b.closed, req.Header, before)
@@ -70,7 +70,7 @@ func TestMemoryTransportPassesOnWhatTheBodyFailsWith(t *testing.T) {
 	b := &body{Reader: iotest.ErrReader(want)}
 	resp, err := server.Client().Transport.RoundTrip(createQueue(t, t.Context(), b))
 	if !errors.Is(err, want) || resp != nil || b.closed != 1 {
-		t.Errorf("got %v, %v, body closed %d times, want its error and one close", resp, err, b.closed)
+		t.Errorf("got %v, %v, body closed %d times, want the read error and one close", resp, err, b.closed)
 	}
 }
 
@@ -184,7 +184,7 @@ func TestQueryErrorHeaderIsOfSQSOnly(t *testing.T) {
 			t.Fatal(err)
 		}
 		if body, got := read(t, resp), resp.Header.Get("X-Amzn-Query-Error"); got != want {
-			t.Errorf("%s: got header %q of %s, want %q", target, got, body, want)
+			t.Errorf("%s: got header %q with body %s, want %q", target, got, body, want)
 		}
 	}
 }

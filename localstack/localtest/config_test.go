@@ -64,13 +64,13 @@ func TestRunWaitsForMessagesThatArriveLate(t *testing.T) {
 	stack.Send(consumertest.Message("a", 1))
 	stack.Run(mailer(&mails))
 	if mails.Load() != 1 {
-		t.Fatalf("got %d mails, want 1", mails.Load())
+		t.Fatalf("got %d emails, want 1", mails.Load())
 	}
 	stack.Send(consumertest.Message("b", 1), consumertest.Message("c", 1))
 	stack.WaitForMessages(2)
 	stack.Run(mailer(&mails))
 	if mails.Load() != 3 {
-		t.Errorf("got %d mails, want 3", mails.Load())
+		t.Errorf("got %d emails, want 3", mails.Load())
 	}
 }
 
@@ -83,9 +83,9 @@ func TestRunThatWouldProveNothingFailsTheTest(t *testing.T) {
 		test func(*localtest.Stack)
 		want string
 	}{
-		"Run":           {func(s *localtest.Stack) { s.Run(cfg) }, "saw 0 of 1 messages"},
-		"Wait":          {(*localtest.Stack).Wait, "saw 0 of 1 messages"},
-		"another store": {func(s *localtest.Stack) { s.Run(withStore) }, "set stack.UseConfiguredStore"},
+		"Run":          {func(s *localtest.Stack) { s.Run(cfg) }, "saw 0 of 1 messages"},
+		"Wait":         {(*localtest.Stack).Wait, "saw 0 of 1 messages"},
+		"custom store": {func(s *localtest.Stack) { s.Run(withStore) }, "set stack.UseConfiguredStore"},
 		"too few": {func(s *localtest.Stack) {
 			s.Send(consumertest.Message("k", 1))
 			s.WaitForMessages(2)
@@ -98,7 +98,7 @@ func TestRunThatWouldProveNothingFailsTheTest(t *testing.T) {
 		run.Go(func() { c.test(stack) })
 		run.Wait()
 		if !strings.Contains(f.why, c.want) {
-			t.Errorf("%s: got the failure %q, want %q in it", name, f.why, c.want)
+			t.Errorf("%s: got failure %q, want it to contain %q", name, f.why, c.want)
 		}
 	}
 }
@@ -123,6 +123,6 @@ func TestRunRedirectsTheQueuesAndTheTableOfProduction(t *testing.T) {
 	stack.Send(consumertest.Message("k", 1), consumertest.Message("", "no key"))
 	stack.Run(cfg)
 	if dead := len(stack.DeadLetters()); mails.Load() != 1 || dead != 1 {
-		t.Errorf("got %d mails and %d dead letters, want one of each", mails.Load(), dead)
+		t.Errorf("got %d emails and %d dead letters, want one of each", mails.Load(), dead)
 	}
 }

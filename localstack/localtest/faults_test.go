@@ -147,6 +147,6 @@ func TestTimeoutEndsTheWaitForAnEmptyQueue(t *testing.T) {
 		stack.Wait()
 	})
 	if !strings.Contains(why, "still in the queue after 1ns") {
-		t.Errorf("got the failure %q, want one after the Timeout", why)
+		t.Errorf("got failure %q, want a timeout", why)
 	}
 }

@@ -27,6 +27,6 @@ func TestWorkerOnSQS(t *testing.T) {
 
 	if dead := stack.DeadLetters(); mails.Load() != 1 || len(dead) != 1 ||
 		dead[0].DeadLetterReason != "body_malformed" {
-		t.Errorf("got %d mails and the dead letters %+v, want one of each", mails.Load(), dead)
+		t.Errorf("got %d emails and dead letters %+v, want one of each", mails.Load(), dead)
 	}
 }

@@ -67,11 +67,11 @@ func TestFailingJobReachesItsDeadLetterAfterShortWaits(t *testing.T) {
 		change func(*consumer.Config)
 		runs   int32
 	}{
-		"the defaults":       {100, func(*consumer.Config) {}, 3},
-		"a limit of 5":       {5, func(*consumer.Config) {}, 3},
+		"defaults":           {100, func(*consumer.Config) {}, 3},
+		"maxReceiveCount 5":  {5, func(*consumer.Config) {}, 3},
 		"MaxAttempts":        {5, func(c *consumer.Config) { c.MaxAttempts = 2 }, 2},
 		"Dedupe.MaxAttempts": {5, func(c *consumer.Config) { c.Dedupe.MaxAttempts = 2 }, 2},
-		"a route's MaxAttempts": {5, func(c *consumer.Config) {
+		"Route.MaxAttempts": {5, func(c *consumer.Config) {
 			route := consumer.Route{Operation: c.Operation, Handler: c.Handler, Recovery: c.Recovery, MaxAttempts: 2}
 			*c = consumer.Config{Routes: []consumer.Route{route}}
 		}, 2},
@@ -83,7 +83,7 @@ func TestFailingJobReachesItsDeadLetterAfterShortWaits(t *testing.T) {
 			c.change(&cfg)
 			cfg.Observe = func(_ context.Context, e consumer.Event) {
 				if e.Delay > 2*time.Second {
-					t.Errorf("got a wait of %v, want two seconds at most", e.Delay)
+					t.Errorf("got a retry delay of %v, want at most 2s", e.Delay)
 				}
 			}
 			stack := localtest.New(t)
@@ -94,7 +94,7 @@ func TestFailingJobReachesItsDeadLetterAfterShortWaits(t *testing.T) {
 			stack.Run(cfg)
 			dead := stack.DeadLetters()
 			if runs.Load() != c.runs || len(dead) != 1 || dead[0].DeadLetterReason != deadletter.Exhausted {
-				t.Errorf("got %d runs and the dead letters %+v, want %d runs and one", runs.Load(), dead, c.runs)
+				t.Errorf("got %d runs and dead letters %+v, want %d and one dead letter", runs.Load(), dead, c.runs)
 			}
 		})
 	}
@@ -111,7 +111,7 @@ func TestTimeoutNamesTheSettingsThatShortenRetries(t *testing.T) {
 	settings := []string{"MaxAttempts", "maxReceiveCount", "MaxBackoff", "VisibilityTimeout", "Stack.Timeout"}
 	for _, want := range settings {
 		if !strings.Contains(got, want) {
-			t.Errorf("got the failure %q, want %q in it", got, want)
+			t.Errorf("got failure %q, want it to contain %q", got, want)
 		}
 	}
 }

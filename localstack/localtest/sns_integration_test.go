@@ -23,7 +23,7 @@ import (
 func TestRunGetsEachMessageThatIsPublishedToSNS(t *testing.T) {
 	endpoint := os.Getenv("CLAIMONCE_SQS_ENDPOINT")
 	if endpoint == "" {
-		t.Fatal("CLAIMONCE_SQS_ENDPOINT is not set: name a server of SQS and SNS, for example http://127.0.0.1:4566")
+		t.Fatal("CLAIMONCE_SQS_ENDPOINT is not set; point it at an SQS and SNS emulator, such as http://127.0.0.1:4566")
 	}
 	t.Setenv("AWS_ENDPOINT_URL_SQS", endpoint)
 	t.Setenv("AWS_REGION", "eu-west-1")

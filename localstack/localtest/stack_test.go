@@ -96,7 +96,7 @@ func TestDeadLetterQueueAcceptsOnlyTheStacksQueue(t *testing.T) {
 	want := `{"redrivePermission":"byQueue","sourceQueueArns":["arn:aws:sqs:us-east-1:000000000000:` +
 		path.Base(stack.QueueURL) + `"]}`
 	if policy := got.Attributes["RedriveAllowPolicy"]; policy != want {
-		t.Errorf("got the policy %q, want %s", policy, want)
+		t.Errorf("got policy %q, want %s", policy, want)
 	}
 }
 
@@ -160,7 +160,7 @@ func TestMistakesFailTheTest(t *testing.T) {
 			stack.Run(consumer.Config{})
 		})
 		if !strings.Contains(why, want) {
-			t.Errorf("at %q: got the failure %q, want %q in it", url, why, want)
+			t.Errorf("endpoint %q: got failure %q, want it to contain %q", url, why, want)
 		}
 	}
 }
@@ -183,10 +183,10 @@ func TestRunWorksOffEachRoute(t *testing.T) {
 	stack.Send(consumertest.Message("order-17", 1))
 	stack.Run(consumer.Config{Routes: []consumer.Route{counting("mail", &mails), counting("invoice", &invoices)}})
 	if mails.Load() != 1 || invoices.Load() != 1 {
-		t.Errorf("got %d mails and %d invoices, want one of each", mails.Load(), invoices.Load())
+		t.Errorf("got %d emails and %d invoices, want one of each", mails.Load(), invoices.Load())
 	}
 	if dead := stack.DeadLetters(); len(dead) != 1 || dead[0].DeadLetterReason != deadletter.UnknownOperation {
-		t.Errorf("got the dead letters %+v, want only the message without a type", dead)
+		t.Errorf("got dead letters %+v, want only the message without a type", dead)
 	}
 }
 
@@ -198,7 +198,7 @@ func TestUnknownTypeFailsTheTestAndIsNamed(t *testing.T) {
 		stack.Run(consumer.Config{Routes: []consumer.Route{counting("mail", new(atomic.Int32))}})
 	})
 	if !strings.Contains(why, `"typo"`) {
-		t.Errorf("got the failure %q, want the type named", why)
+		t.Errorf("got failure %q, want it to mention the unknown type", why)
 	}
 }
 
@@ -227,7 +227,7 @@ func TestFIFOQueueKeepsOrderAndDeliversDuplicates(t *testing.T) {
 
 	dead := stack.DeadLetters()
 	if order.Load() != 123 || deliveries.Load() < 4 || len(dead) != 2 || dead[0].Group != "account-7" {
-		t.Errorf("got the order %d, %d deliveries and the dead letters %+v, want 123, 4 and two in their group",
+		t.Errorf("got order %d, %d deliveries and dead letters %+v; want 123, at least 4, and two in group account-7",
 			order.Load(), deliveries.Load(), dead)
 	}
 }
@@ -245,7 +245,7 @@ func TestMoreDeadLettersThanAFIFOQueueShowsFailTheTest(t *testing.T) {
 		stack.DeadLetters()
 	})
 	if !strings.Contains(why, "there are 11 dead letters") {
-		t.Errorf("got the failure %q, want one that counts the dead letters", why)
+		t.Errorf("got failure %q, want it to report the number of dead letters", why)
 	}
 }
 
@@ -253,6 +253,6 @@ func TestFIFOMessageWithoutAGroupFailsTheTest(t *testing.T) {
 	t.Parallel()
 	why := failureOf(t, func(f *fatal) { localtest.NewFIFO(f).Send(consumertest.Message("k", 1)) })
 	if !strings.Contains(why, "needs a Group") {
-		t.Errorf("got the failure %q, want one that asks for a Group", why)
+		t.Errorf("got failure %q, want one that asks for a Group", why)
 	}
 }

@@ -26,7 +26,7 @@ func TestLocalServesKafkaWithItsTopics(t *testing.T) {
 	}()
 	for lines := bufio.NewScanner(output); !strings.Contains(lines.Text(), "are ready"); {
 		if !lines.Scan() {
-			t.Fatalf("setup ended before it was ready: %v", <-ended)
+			t.Fatalf("setup exited before it was ready: %v", <-ended)
 		}
 	}
 
@@ -39,7 +39,7 @@ func TestLocalServesKafkaWithItsTopics(t *testing.T) {
 		Brokers: address[1:], Group: "g", DeadLetter: "dead", MoreTopics: []string{"us"},
 	})
 	if err := source.Check(t.Context()); err != nil {
-		t.Errorf("a worker's check: %v", err)
+		t.Errorf("source.Check: %v", err)
 	}
 	if err := source.Close(t.Context()); err != nil {
 		t.Error(err)
@@ -73,7 +73,7 @@ func TestLocalRejectsFlagsThatItWouldIgnore(t *testing.T) {
 	} {
 		_, err := parseFlags(strings.Fields(args), &bytes.Buffer{})
 		if err == nil || !strings.Contains(err.Error(), "-local") {
-			t.Errorf("%s: got error %v, want one that names -local", args, err)
+			t.Errorf("%s: got error %v, want one that mentions -local", args, err)
 		}
 	}
 }

@@ -132,11 +132,11 @@ func TestExpiredItemsStayReadable(t *testing.T) {
 			t.Errorf("DeleteExpired deleted %d items, want 1", n)
 		}
 		if h.item("old") != nil {
-			t.Error("DeleteExpired left the expired item")
+			t.Error("DeleteExpired did not delete the expired item")
 		}
 		for _, pk := range []string{"text", "ancient", "later"} {
 			if h.item(pk) == nil {
-				t.Errorf("DeleteExpired took %s", pk)
+				t.Errorf("DeleteExpired wrongly deleted item %s", pk)
 			}
 		}
 	})

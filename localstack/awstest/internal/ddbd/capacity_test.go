@@ -21,10 +21,10 @@ func TestConsumedCapacity(t *testing.T) {
 			`{'Item':{'pk':{'S':'big'}}`, `{'CapacityUnits':3}`,
 		},
 		{"delete is billed at the old size", "DeleteItem", `{'Key':{'pk':{'S':'big'}}`, `{'CapacityUnits':3}`},
-		{"delete of nothing", "DeleteItem", `{'Key':{'pk':{'S':'none'}}`, `{'CapacityUnits':1}`},
+		{"delete of missing item", "DeleteItem", `{'Key':{'pk':{'S':'none'}}`, `{'CapacityUnits':1}`},
 		{"consistent read", "GetItem", `{'ConsistentRead':true,'Key':{'pk':{'S':'big'}}`, `{'CapacityUnits':1}`},
 		{"eventually consistent read", "GetItem", `{'Key':{'pk':{'S':'big'}}`, `{'CapacityUnits':0.5}`},
-		{"read of nothing", "GetItem", `{'ConsistentRead':true,'Key':{'pk':{'S':'none'}}`, `{'CapacityUnits':1}`},
+		{"read of missing item", "GetItem", `{'ConsistentRead':true,'Key':{'pk':{'S':'none'}}`, `{'CapacityUnits':1}`},
 		{
 			"new index entry", "PutItem", `{'Item':{'pk':{'S':'a'},'gpk':{'S':'G'},'gsk':{'N':'1'}}`,
 			`{'CapacityUnits':2,'GSI':1}`,
@@ -44,7 +44,7 @@ func TestConsumedCapacity(t *testing.T) {
 			`{'CapacityUnits':3,'GSI':2}`,
 		},
 		{
-			"left the index", "UpdateItem", `{'Key':{'pk':{'S':'in'}},'UpdateExpression':'REMOVE gsk'`,
+			"index entry removed", "UpdateItem", `{'Key':{'pk':{'S':'in'}},'UpdateExpression':'REMOVE gsk'`,
 			`{'CapacityUnits':2,'GSI':1}`,
 		},
 		{
@@ -85,9 +85,9 @@ func TestRejectedWritesAreBilled(t *testing.T) {
 		`{'TransactItems':[{'Delete':{'TableName':'ttt','Key':{'pk':{'S':'none'}},`+
 			`'ConditionExpression':'attribute_exists(pk)'}}]}`, "TransactionCanceledException", "")
 	if got := h.srv.Usage("ttt").Write - before.Write; got != 2 {
-		t.Errorf("cancelled transaction: billed %v units, want 2", got)
+		t.Errorf("canceled transaction: billed %v units, want 2", got)
 	}
 	if got := h.srv.Usage("nope"); got != (ddbd.CapacityUsage{}) {
-		t.Errorf("usage of no table: got %+v", got)
+		t.Errorf("usage of a nonexistent table: got %+v, want zero", got)
 	}
 }

@@ -103,7 +103,7 @@ func (h *harness) pages(op, body string) (pages []obj) {
 		}
 		start = `'ExclusiveStartKey':` + h.json(last) + `,`
 	}
-	h.Fatal("endless pages")
+	h.Fatal("pagination did not finish within 100 pages")
 	return nil
 }
 
@@ -137,7 +137,7 @@ func TestLimitAtTheEndGivesAnotherPage(t *testing.T) {
 	pages := h.pages("Query",
 		`{'TableName':'two','Limit':7,'KeyConditionExpression':'p = :p','ExpressionAttributeValues':{':p':{'S':'a'}}}`)
 	if len(pages) != 2 || sorts(pages[1]) != "" {
-		t.Errorf("got %d pages, want a full and an empty one", len(pages))
+		t.Errorf("got %d pages, want a full page followed by an empty one", len(pages))
 	}
 }
 
@@ -247,7 +247,7 @@ func TestStaleReads(t *testing.T) {
 		h.same(get("false").(obj)["n"], `{'N':'1'}`)
 		time.Sleep(time.Second)
 		if get("false") != nil {
-			t.Error("the lag passed and the deleted item is still read")
+			t.Error("the deleted item is still returned after the read lag elapsed")
 		}
 	})
 }

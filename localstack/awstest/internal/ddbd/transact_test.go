@@ -108,7 +108,7 @@ func TestTransactionRejections(t *testing.T) {
 		h.rejected("TransactWriteItems", `{'TransactItems':[`+tt.items+`]}`, tt.code, tt.message)
 	}
 	if h.item("p") != nil {
-		t.Error("a rejected transaction wrote")
+		t.Error("a rejected transaction wrote an item")
 	}
 }
 

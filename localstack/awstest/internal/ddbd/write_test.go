@@ -19,11 +19,11 @@ func TestUpdateItem(t *testing.T) {
 			"add n :one remove m, l, ss set s = n", `':one':{'N':'-1.5'}`,
 			`{'n':{'N':'-0.5'},'pk':{'S':'u'},'s':{'N':'1'}}`,
 		},
-		"right sides see the old item": {
+		"right-hand sides use the old values": {
 			"SET n = n + :one, s = n REMOVE l, m, ss", `':one':{'N':'1'}`,
 			`{'n':{'N':'2'},'pk':{'S':'u'},'s':{'N':'1'}}`,
 		},
-		"list_append creates": {
+		"list_append creates a missing list": {
 			"SET h = list_append(if_not_exists(h, :e), :v) REMOVE l, m, ss, s, n",
 			`':e':{'L':[]},':v':{'L':[{'S':'e1'}]}`, `{'h':{'L':[{'S':'e1'}]},'pk':{'S':'u'}}`,
 		},
@@ -31,10 +31,10 @@ func TestUpdateItem(t *testing.T) {
 			"SET m.k = m.k + :one, m.l[0] = :one REMOVE m.l[1], l, ss, s, n", `':one':{'N':'1'}`,
 			`{'m':{'M':{'k':{'N':'2'},'l':{'L':[{'N':'1'}]}}},'pk':{'S':'u'}}`,
 		},
-		"removes mean old indexes": {
+		"REMOVE uses the original list indexes": {
 			"REMOVE l[0], l[2], m, ss, s, n", ``, `{'l':{'L':[{'N':'1'}]},'pk':{'S':'u'}}`,
 		},
-		"beyond the end appends in order": {
+		"out-of-range indexes append in order": {
 			"SET l[9] = :b, l[7] = :a REMOVE m, ss, s, n, l[0]", `':a':{'S':'a'},':b':{'S':'b'}`,
 			`{'l':{'L':[{'N':'1'},{'N':'2'},{'S':'a'},{'S':'b'}]},'pk':{'S':'u'}}`,
 		},
@@ -42,7 +42,7 @@ func TestUpdateItem(t *testing.T) {
 			"ADD ss :c DELETE l2 :c REMOVE l, m, s, n", `':c':{'SS':['c','a']}`,
 			`{'pk':{'S':'u'},'ss':{'SS':['a','b','c']}}`,
 		},
-		"emptied set goes": {
+		"emptied set is removed": {
 			"DELETE ss :ab REMOVE l, m, s, n", `':ab':{'SS':['a','b']}`, `{'pk':{'S':'u'}}`,
 		},
 		"subtract": {

@@ -43,7 +43,7 @@ func FuzzCall(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, op int, body string) {
 		if strings.Contains(body, "Wait") {
-			t.Skip("would take real time")
+			t.Skip("a long poll would block in real time")
 		}
 		svc := sqsd.New("us-east-1", "000000000000").WithHost("host")
 		ctx, cancel := context.WithCancel(t.Context())

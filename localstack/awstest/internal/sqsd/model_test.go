@@ -176,7 +176,7 @@ func (w *walk) receive() {
 		m := got[i].(fields)
 		k.receives++
 		if m["Body"] != k.body || m["Attributes"].(fields)["ApproximateReceiveCount"] != fmt.Sprint(k.receives) {
-			w.Fatalf("got %v, want body %s at receive %d", m, k.body, k.receives)
+			w.Fatalf("got %v, want body %s with receive count %d", m, k.body, k.receives)
 		}
 		k.handle = m["ReceiptHandle"].(string)
 		k.visible, k.flying = w.m.now.Add(time.Duration(hidden)*time.Second), true

@@ -25,7 +25,7 @@ func full(t *testing.T, name string, attributes fields) (h *harness, handle stri
 	handle = h.handles(fields{"QueueUrl": url + name, "MaxNumberOfMessages": 10, "VisibilityTimeout": 3600})[0]
 	got := h.handles(fields{"QueueUrl": url + name, "MaxNumberOfMessages": 10, "VisibilityTimeout": 3600})
 	if len(got) != 2 {
-		t.Fatalf("got %d messages more, want 2 up to the limit", len(got))
+		t.Fatalf("got %d more messages, want 2 to reach the in-flight limit", len(got))
 	}
 	return h, handle
 }

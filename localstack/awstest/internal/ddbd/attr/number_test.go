@@ -83,7 +83,7 @@ func FuzzNumber(f *testing.F) {
 		want, ok := new(big.Rat).SetString(s)
 		if !ok {
 			if n.String() != "0" { // math/big cannot parse a zero with a huge exponent.
-				t.Fatalf("%q is no number, got %s", s, n)
+				t.Fatalf("%q is not a number, but was parsed as %s", s, n)
 			}
 			return
 		}
@@ -97,7 +97,7 @@ func FuzzNumber(f *testing.F) {
 		}
 		o := number(t, big.NewInt(other).String())
 		if n.Cmp(o) != want.Cmp(new(big.Rat).SetInt64(other)) {
-			t.Fatalf("%s against %d: got %d", n, other, n.Cmp(o))
+			t.Fatalf("Cmp(%s, %d): got %d", n, other, n.Cmp(o))
 		}
 		if sum, err := n.Add(o); err == nil {
 			r, _ := new(big.Rat).SetString(sum.String())

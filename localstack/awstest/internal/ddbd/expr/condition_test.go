@@ -95,7 +95,7 @@ func TestAbsentItemHasNoAttributes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !cond.Eval(nil) {
-		t.Error("got false on no item, want true")
+		t.Error("got false for a missing item, want true")
 	}
 }
 
