@@ -18,9 +18,10 @@ import (
 
 const closedPort = "http://127.0.0.1:1"
 
-// TestRunTwiceThenDiffer takes the program's whole way over the SDK to a server. Not parallel: it sets the environment.
+// This test runs the whole program against a fake AWS server through the real SDK. It sets environment variables, so it
+// cannot run in parallel.
 func TestRunTwiceThenDiffer(t *testing.T) {
-	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_ENDPOINT_URL_SQS": closedPort}) // The flag must win over it.
+	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_ENDPOINT_URL_SQS": closedPort}) // -endpoint overrides this.
 	url := serve(t)
 
 	for _, want := range []string{"created", "up to date"} {
@@ -73,7 +74,7 @@ func TestServiceWithoutAnEmulatorIsRefusedBeforeAnyCall(t *testing.T) {
 			maps.Copy(vars, c.env)
 			basetest.SetIsolatedAWSEnv(t, vars)
 			ctx, cancel := context.WithCancel(t.Context())
-			cancel() // A call would now fail with another error, and reach nobody.
+			cancel() // Any AWS call now fails with a different error before it reaches the network.
 			err := run(ctx, strings.Fields(c.args), io.Discard, io.Discard)
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got error %v, want %q", err, c.want)
@@ -89,7 +90,7 @@ func TestOnlyTheNeededServiceNeedsAnEndpoint(t *testing.T) {
 	}
 }
 
-// The endpoint could be a tunnel to AWS, which no check of its name can tell.
+// Real credentials must never be used, because an endpoint that looks local could be a tunnel to AWS.
 func TestProfileGivesItsEndpointButNotItsCredentials(t *testing.T) {
 	aws := awstest.New()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -14,7 +14,8 @@ import (
 	"github.com/aws/smithy-go"
 )
 
-// fakeSQS keeps queues by name. untyped responds as servers do that know only the older protocol's error codes.
+// fakeSQS stores queue attributes by queue name. If untyped is set, it reports a missing queue with the legacy
+// protocol's error code rather than a typed error.
 type fakeSQS struct {
 	queues  map[string]map[string]string
 	created []string
@@ -194,7 +195,7 @@ func TestFailureOtherThanAbsenceCreatesNothing(t *testing.T) {
 	}
 }
 
-// failing fails the lookup, and panics on any other call.
+// failing is an SQS client that returns err from GetQueueUrl and panics on any other call.
 type failing struct{ err error }
 
 func (f failing) GetQueueUrl(

@@ -15,8 +15,8 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 )
 
-// What is published to the topic that the program made comes to a worker's source with its key, in an envelope and raw.
-// Not parallel: it sets the environment.
+// A message published to the new topic must reach the SQS source with its idempotency key, with or without raw message
+// delivery. The test sets environment variables, so it cannot run in parallel.
 func TestServerDeliversWhatIsPublishedToTheTopic(t *testing.T) {
 	endpoint := os.Getenv("CLAIMONCE_SQS_ENDPOINT")
 	if endpoint == "" {
@@ -54,7 +54,7 @@ func TestServerDeliversWhatIsPublishedToTheTopic(t *testing.T) {
 	}
 }
 
-// after is what follows the words on their line of the program's output.
+// after returns the URL or ARN that the program printed for the named up-to-date resource.
 func after(t *testing.T, out, words string) string {
 	t.Helper()
 	_, rest, found := strings.Cut(out, words+": up to date, ")

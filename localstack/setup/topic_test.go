@@ -11,12 +11,12 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sns/types"
 )
 
-// fakeSNS keeps the attributes of topics and of subscriptions by ARN; that of a subscription is its topic's and its
-// queue's.
+// fakeSNS stores the attributes of topics and subscriptions by ARN. A subscription's fake ARN is the topic ARN and the
+// queue ARN, joined by a space.
 type fakeSNS struct {
 	topics, subscriptions map[string]map[string]string
-	open                  func() bool // whether the queue lets topics in
-	early                 bool        // subscribed before that
+	open                  func() bool // reports whether the queue's policy allows the topic to send
+	early                 bool        // whether Subscribe was called before the policy was in place
 }
 
 func (f *fakeSNS) GetTopicAttributes(

@@ -23,8 +23,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// clientWithFailures returns a dedupe client whose operations have failed at the given time.
-// An example has no fake clock.
+// clientWithFailures returns a dedupe client with a failed record for each key. It takes the failure time as a
+// parameter because examples cannot use a fake clock.
 func clientWithFailures(keys []dedupe.Key, at time.Time) *dedupe.Client {
 	records := memstore.New()
 	for _, key := range keys {

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
-// held says for how long a call of Observe holds its caller.
+// held calls Observe and returns how long the call blocked.
 func held(t *testing.T, trail *audit.Trail) time.Duration {
 	t.Helper()
 	began := time.Now()
@@ -22,7 +22,8 @@ func held(t *testing.T, trail *audit.Trail) time.Duration {
 	return time.Since(began)
 }
 
-// A sink that is down must not cost each operation the wait.
+// A sink outage must not delay every operation by EnqueueTimeout. After one caller times out, later callers drop their
+// entries immediately until buffer space is freed.
 func TestOneCallerWaitsInVainAndTheNextOnlyOnceThereWasRoom(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -31,7 +32,7 @@ func TestOneCallerWaitsInVainAndTheNextOnlyOnceThereWasRoom(t *testing.T) {
 			audit.Timing{BatchSize: 1, Linger: time.Nanosecond, EnqueueTimeout: 7 * time.Millisecond})
 		next := func() time.Duration { synctest.Wait(); return held(t, trail) }
 		first := []time.Duration{next(), next(), next(), next()}
-		// One entry is appended, another one leaves the buffer, and the gap comes into it with what fills it.
+		// Let the sink append one entry to free a buffer slot. The next Observe fills it and adds the drop marker.
 		gate <- struct{}{}
 		second := []time.Duration{next(), next(), next()}
 		ms := time.Millisecond
@@ -46,7 +47,7 @@ func TestOneCallerWaitsInVainAndTheNextOnlyOnceThereWasRoom(t *testing.T) {
 	})
 }
 
-// Whoever reads the trail sees where it is not whole.
+// The position of the drop marker shows readers of the trail where entries are missing.
 func TestGapStandsWhereTheDroppedOnesWouldHave(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -61,8 +62,8 @@ func TestGapStandsWhereTheDroppedOnesWouldHave(t *testing.T) {
 			trail.Observe(t.Context(), o)
 			time.Sleep(time.Second)
 		}
-		began := time.Now().Add(time.Nanosecond) // The first drop follows a wait.
-		for attempt := range 5 {                 // one at the sink, two in the buffer, two dropped
+		began := time.Now().Add(time.Nanosecond) // The first drop is delayed by EnqueueTimeout.
+		for attempt := range 5 {                 // One entry reaches the sink, two are buffered, two are dropped.
 			next(attempt)
 		}
 		gate <- struct{}{}
@@ -110,7 +111,7 @@ func TestACallerThatWaitsGetsTheRoom(t *testing.T) {
 	})
 }
 
-// Close wakes whoever waits, whose entry is then counted as dropped.
+// Close wakes any caller that is waiting for buffer space, and that caller's entry is counted as dropped.
 func TestCloseLetsWaitersGo(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -139,8 +140,8 @@ func TestCloseLetsWaitersGo(t *testing.T) {
 	})
 }
 
-// However many observe at once, before and while it is closed: each entry is appended or counted, and the numbers have
-// no hole.
+// Many goroutines call Observe before and during Close. Every entry must be either appended or counted as dropped, and
+// the entry IDs must be consecutive.
 func TestManyObserveAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -168,7 +169,7 @@ func TestManyObserveAtOnce(t *testing.T) {
 				}
 			})
 		}
-		time.Sleep(300 * time.Millisecond) // some are done, some not
+		time.Sleep(300 * time.Millisecond) // Close the trail while some workers are still running.
 		if err := trail.Close(t.Context()); err != nil {
 			t.Error(err)
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
-// full writes the first bytes of its first call only.
+// full is a writer whose first Write fails after five bytes. Later writes succeed.
 type full struct {
 	bytes.Buffer
 
@@ -49,7 +49,7 @@ func TestJSONLinesGoOnAfterATornWrite(t *testing.T) {
 	}
 }
 
-// A write of which nothing arrived tears no line.
+// A write that fails before its first byte leaves no partial line, so the retry must not begin with a newline.
 func TestJSONLinesLeaveNoEmptyLine(t *testing.T) {
 	t.Parallel()
 	var w bytes.Buffer
@@ -73,7 +73,7 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// JSON has no such year; no repeat would help.
+// A time in the year 10000 cannot be marshaled to JSON, so retrying the entry would never succeed.
 func TestJSONLinesRejectWhatIsNoJSON(t *testing.T) {
 	t.Parallel()
 	var w bytes.Buffer
@@ -109,7 +109,7 @@ func TestReopenFollowsARename(t *testing.T) {
 	}
 }
 
-// whole has something in every field, also in one that is added after this test.
+// whole returns an entry with every field set. It uses reflection so that fields added later are covered too.
 func whole(t *testing.T) audit.Entry {
 	t.Helper()
 	var e audit.Entry
@@ -181,7 +181,7 @@ type fullHandler struct{ slog.Handler }
 
 func (fullHandler) Handle(context.Context, slog.Record) error { return errFull }
 
-// A trail repeats what a handler did not take, and only that is known to be missing.
+// The sink must return a log handler's error as a transient failure, so that the trail retries the entries.
 func TestLogTellsOfAHandlerThatFails(t *testing.T) {
 	t.Parallel()
 	sink := audit.Log(slog.New(fullHandler{slog.DiscardHandler}))

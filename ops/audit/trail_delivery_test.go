@@ -19,7 +19,7 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
-// completion is what the client tells of an operation that has been completed.
+// completion returns the transition that the client reports when an operation completes.
 func completion(id string) dedupe.Transition {
 	return dedupe.Transition{
 		Key:   dedupe.Key{Tenant: "acme", Operation: "refund", ID: id},
@@ -28,7 +28,7 @@ func completion(id string) dedupe.Transition {
 	}
 }
 
-// stuck is a sink that does not care for its context.
+// stuck returns a sink that ignores its context and blocks until release is called.
 func stuck() (sink *kept, release func()) {
 	gate := make(chan struct{})
 	return &kept{before: func([]audit.Entry) error { <-gate; return nil }}, func() { close(gate) }
@@ -60,11 +60,11 @@ func TestSinkThatEndsItsGoroutineIsCalledAgain(t *testing.T) {
 	})
 }
 
-// Each has its own bound: that of the caller, or where there is none AppendTimeout.
+// Close gives up at the deadline of its context, or after AppendTimeout if the context has no deadline.
 func TestCloseDoesNotWaitForASinkThatIgnoresItsContext(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		bound time.Duration // 0: none
+		bound time.Duration // timeout for Close, or 0 for none
 		want  time.Duration
 	}{
 		"deadline": {3 * time.Second, 3 * time.Second}, "none": {0, 20 * time.Second},
@@ -78,7 +78,7 @@ func TestCloseDoesNotWaitForASinkThatIgnoresItsContext(t *testing.T) {
 				for i := range 5 {
 					trail.Observe(t.Context(), completion(fmt.Sprint("k", i)))
 				}
-				synctest.Wait() // the first two are at the sink
+				synctest.Wait() // The sink is now blocked on the first two entries.
 				ctx := t.Context()
 				if c.bound > 0 {
 					var cancel context.CancelFunc
@@ -107,7 +107,7 @@ func TestCloseDoesNotWaitForASinkThatIgnoresItsContext(t *testing.T) {
 	}
 }
 
-// While Close still appends, the trail can say so.
+// An entry that is dropped while Close is still flushing the buffer gets a drop marker in the trail.
 func TestDropsDuringCloseAreInTheTrail(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -122,7 +122,7 @@ func TestDropsDuringCloseAreInTheTrail(t *testing.T) {
 		go func() { closed <- trail.Close(t.Context()) }()
 		synctest.Wait()
 		gate <- struct{}{}
-		synctest.Wait() // the last one is at the sink
+		synctest.Wait() // The sink is now blocked on the last entry.
 		trail.Observe(t.Context(), completion("k"))
 		close(gate)
 		if err := <-closed; err != nil {
@@ -135,7 +135,7 @@ func TestDropsDuringCloseAreInTheTrail(t *testing.T) {
 	})
 }
 
-// The context of the call is for the sink to end by: at its timeout, and when Close has timed out.
+// The context passed to the sink is canceled after AppendTimeout, or earlier if Close times out.
 func TestSinkIsToldToEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -168,7 +168,7 @@ type sinkFunc func(context.Context, []audit.Entry) error
 
 func (f sinkFunc) Append(ctx context.Context, entries []audit.Entry) error { return f(ctx, entries) }
 
-// The gap that stands for it says when and which, so that the numbers have no hole, and nothing else.
+// The marker that replaces a rejected entry inherits only its time and its ID, which keeps the IDs consecutive.
 func TestGapOfARejectedEntryKeepsItsIDAndTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -209,7 +209,7 @@ func TestGapOfARejectedEntryKeepsItsIDAndTime(t *testing.T) {
 	})
 }
 
-// What a sink rejects is tried again only where it may be the fault of another entry.
+// If the sink rejects an entry and then its drop marker too, the trail treats the sink as down and backs off.
 func TestASinkThatRejectsEverythingIsPausedFor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -220,7 +220,7 @@ func TestASinkThatRejectsEverythingIsPausedFor(t *testing.T) {
 		}), audit.Config{},
 			audit.Timing{MinBackoff: time.Second, MaxBackoff: 4 * time.Second})
 		trail.Observe(t.Context(), completion("k"))
-		time.Sleep(20 * time.Second) // rejected, its gap is: 1, 2, 4, 4, 4, 4 s
+		time.Sleep(20 * time.Second) // The drop marker is retried after delays of 1, 2, 4, 4, 4 and 4 seconds.
 		if c, n := trail.Counts(), calls.Load(); n < 5 || n > 8 || c.Rejected != 1 || c.Waiting != 1 {
 			t.Errorf("%d calls in 20 s, %+v", n, c)
 		}

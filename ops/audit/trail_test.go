@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// kept is a sink whose calls can be made to fail.
+// kept is an in-memory sink. Its before hook lets a test block or fail a call to Append.
 type kept struct {
 	mu      sync.Mutex
 	entries []audit.Entry
@@ -81,7 +81,7 @@ func TestTrailShowsAnOperationWithoutHoleAndWithoutItsKey(t *testing.T) {
 		trail := start(t, sink, audit.Config{})
 		client := newClient(t, trail)
 		run(t, client, "jane-4242")
-		run(t, client, "jane-4242") // a duplicate changes nothing
+		run(t, client, "jane-4242") // A duplicate changes no state, so it adds no entry.
 		if err := trail.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -204,8 +204,8 @@ func TestFileEndsATornLine(t *testing.T) {
 	}
 }
 
-// The last drops before a quiet spell come within logInterval of the report before: no later entry brings them into the
-// log, so Close does.
+// Drops that occur within logInterval of the previous warning are not logged right away. If no later entry triggers
+// another warning, Close must log them.
 func TestLastDropsAreLoggedAtClose(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -214,7 +214,7 @@ func TestLastDropsAreLoggedAtClose(t *testing.T) {
 			audit.Config{BufferSize: 1, Logger: slog.New(slog.NewTextHandler(said, nil))},
 			audit.Timing{BatchSize: 1, EnqueueTimeout: time.Nanosecond})
 		burst := func() {
-			// One at the sink, one in the buffer, three dropped; in the second burst, the buffer also takes the gap.
+			// One entry reaches the sink, one is buffered, and three are dropped.
 			for range 5 {
 				trail.Observe(t.Context(), completion("k"))
 				synctest.Wait()
@@ -223,7 +223,7 @@ func TestLastDropsAreLoggedAtClose(t *testing.T) {
 		burst()
 		gate <- struct{}{}
 		gate <- struct{}{}
-		gate <- struct{}{} // the gap
+		gate <- struct{}{} // Let the sink append the drop marker.
 		synctest.Wait()
 		if n := strings.Count(said.String(), "dropped=3"); n != 1 {
 			t.Fatalf("logged %q, want the first drops", said)

@@ -36,7 +36,7 @@ func TestTheOrderOfRecordsDecidesNothing(t *testing.T) {
 	})
 }
 
-// A padded store has many failed refunds without steps, after its real records.
+// padded is a store that lists its real records followed by pages of synthetic failed refunds that have no steps.
 type padded struct {
 	store.Store
 
@@ -60,7 +60,7 @@ func (p padded) list(ctx context.Context, q store.Query) (page store.Page, err e
 	return page, err
 }
 
-// compareAmongFailures hides two discrepancies among so many thousand records.
+// compareAmongFailures checks that a comparison finds two discrepancies among thousands*1000 unrelated failed records.
 func (d *day) compareAmongFailures(thousands int) {
 	d.refund("a", d.booksAnd(dedupe.NotCommitted(errLost)))
 	d.deliver("b", step{"pay", returns("re_9", nil)}, step{"hold", returns("", errLost)})
@@ -72,7 +72,7 @@ func (d *day) compareAmongFailures(thousands int) {
 	}
 }
 
-// It measures the whole heap, so it must not run in parallel.
+// This test measures the whole heap, so it must not run in parallel.
 func TestCompareNeedsNoMoreMemoryForALargerTable(t *testing.T) {
 	basetest.SkipIfShort(t)
 	onADay(t, func(d *day) {

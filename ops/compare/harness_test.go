@@ -37,22 +37,22 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// A day has a bank that ignores keys, and writes a statement. It lasts from midnight to midnight, in fake time.
+// day simulates a day of refunds in fake time. Its bank ignores idempotency keys and adds a statement line for every
+// payment. The statement's period ends at the next midnight.
 type day struct {
 	compare.Statement
 
 	t        *testing.T
 	client   *admin.Client
-	scope    compare.Scope // of the next deliveries
+	scope    compare.Scope // tenant and operation used for subsequent deliveries
 	recovery dedupe.Recovery
-	blind    bool // The lookup function says "not found" to everything.
+	blind    bool // if true, the lookup function always reports "not found"
 	serial   int
-	gap      string // what the comparison must say that it could not check
+	gap      string // text expected in the ErrInconclusive error, or empty if no error is expected
 }
 
 type stepEffect = func(ctx context.Context, key string) (string, error)
 
-// A step is one step of a handler.
 type step struct {
 	name string
 	do   stepEffect
@@ -87,7 +87,7 @@ func (d *day) book(_ context.Context, key string) (string, error) {
 	return id, nil
 }
 
-// booksAnd books the refund, and then returns err.
+// booksAnd returns a step function that books the refund but still returns err.
 func (d *day) booksAnd(err error) stepEffect {
 	return func(ctx context.Context, key string) (string, error) {
 		_, _ = d.book(ctx, key)
@@ -95,7 +95,7 @@ func (d *day) booksAnd(err error) stepEffect {
 	}
 }
 
-// retries is an SDK that sends its request again.
+// retries books the refund twice, simulating an SDK that resends its request.
 func (d *day) retries(ctx context.Context, key string) (string, error) {
 	_, _ = d.book(ctx, key)
 	return d.book(ctx, key)
@@ -113,7 +113,7 @@ func (d *day) find(_ context.Context, q reconcile.Query) (string, bool, error) {
 	return d.Lines[i].ID, true, nil
 }
 
-// deliver runs a handler with these steps, and then lets ten minutes pass.
+// deliver runs a handler with the given steps and then advances the clock by ten minutes.
 func (d *day) deliver(id string, steps ...step) {
 	_, _ = dedupe.Do(d.t.Context(), d.client.Dedupe, d.key(id), []byte(`{}`), d.recovery,
 		func(ctx context.Context, op *dedupe.Operation) (id string, err error) {
@@ -127,7 +127,7 @@ func (d *day) deliver(id string, steps ...step) {
 	time.Sleep(10 * time.Minute)
 }
 
-// refund delivers a message once for each effect.
+// refund delivers the same message once per effect, using that effect as the "pay" step.
 func (d *day) refund(id string, effects ...stepEffect) {
 	for _, pay := range effects {
 		d.deliver(id, step{"pay", pay})
@@ -142,7 +142,7 @@ func (d *day) decide(id string, action admin.Action) {
 	}))
 }
 
-// compare runs after the day's end.
+// compare advances the clock by a day, runs the comparison, and checks its error against d.gap.
 func (d *day) compare() compare.Comparison {
 	time.Sleep(24 * time.Hour)
 	found, err := compare.Run(d.t.Context(), d.client.Dedupe, d.Statement)
@@ -154,7 +154,7 @@ func (d *day) compare() compare.Comparison {
 	return found
 }
 
-// A shuffled store returns each page's records in an order that depends on the seed.
+// shuffled is a store that returns each page's records in a random order determined by seed.
 type shuffled struct {
 	store.Store
 
@@ -169,7 +169,8 @@ func (s shuffled) Describe() store.Capabilities {
 	}}
 }
 
-// checkOtherOrders repeats a comparison, because parallel segments deliver the records in any order.
+// checkOtherOrders checks that the comparison gives the same result when the records are shuffled, because a parallel
+// scan can return them in any order.
 func (d *day) checkOtherOrders(want compare.Comparison, wantErr error) {
 	records := engine.FromClient(d.client.Dedupe).Store()
 	for seed := range uint64(8) {
@@ -181,7 +182,7 @@ func (d *day) checkOtherOrders(want compare.Comparison, wantErr error) {
 	}
 }
 
-// inWords gives kind, key, step and the lines' ids of each difference.
+// inWords formats each discrepancy as its kind, key, step and statement line IDs.
 func inWords(all []compare.Discrepancy) string {
 	var texts []string
 	for _, d := range all {
@@ -196,7 +197,7 @@ func inWords(all []compare.Discrepancy) string {
 	return strings.Join(texts, "; ")
 }
 
-// A scenario is what happens on a day, and the discrepancies that it must leave.
+// A scenario is a test case that consists of a day's events and the discrepancies they should produce.
 type scenario struct {
 	name, want string
 	happen     func(d *day)

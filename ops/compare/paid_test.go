@@ -52,7 +52,8 @@ func TestAnOrderWithoutStepsIsRejected(t *testing.T) {
 	}
 }
 
-// Otherwise its payments would pass for fees, and their orders would be paid again.
+// If a bank export contains no downstream keys, its lines must be reported as discrepancies. Otherwise they would be
+// mistaken for fees, and their orders would be paid again.
 func TestAnExportWithoutAnyKeyNeedsAnOperator(t *testing.T) {
 	t.Parallel()
 	onADay(t, func(d *day) {

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// completed adds n completions to the trail, the last one now.
+// completed adds n evenly spaced completion entries to the audit trail, ending at the current time.
 func completed(t *testing.T, w *testEnv, tenant string, n int, apart time.Duration) {
 	t.Helper()
 	for i := range n {
@@ -36,7 +36,7 @@ func counts(state, n string) string {
 
 func TestAHealthyDayShowsTheActivity(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
-		completed(t, w, "acme", 100, time.Hour/2) // 48 of them fall into the last day.
+		completed(t, w, "acme", 100, time.Hour/2) // 48 of these fall within the last 24 hours.
 		w.OpenPage("").WantAbsent("acme-99")
 		basetest.WantEqual(t, "reads during an incident", w.Trail.Reads.Load(), 0)
 		pass(time.Second)
@@ -49,7 +49,7 @@ func TestAHealthyDayShowsTheActivity(t *testing.T) {
 
 func TestEachOutcomeHasItsOwnColorInTheLegend(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
-		for _, state := range []string{"exhausted", "partial"} { // The others are always shown.
+		for _, state := range []string{"exhausted", "partial"} { // The legend always shows the other states.
 			basetest.Must(t, w.Trail.Append(t.Context(), []audit.Entry{{
 				Time: time.Now(), Event: "fail", From: "in_progress", To: state, Operation: "refund", KeyHash: state,
 			}}))
@@ -68,7 +68,7 @@ func TestEachOutcomeHasItsOwnColorInTheLegend(t *testing.T) {
 	})
 }
 
-// Rules 1 and 3.
+// The activity page reads no records, and all open tabs share one read of the audit trail (rules 1 and 3).
 func TestTabsShareOneReadOfTheActivity(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
 		for _, ref := range []string{"activity", "activity?state=failed", "activity?q=order"} {
@@ -159,7 +159,7 @@ func TestTheTrailAddsTheStepsThatARecordHasDropped(t *testing.T) {
 		pass(time.Minute)
 		w.OpenPage(operation("payout-1")).WantHTML("<strong>reserve<", ">Completed<", "<strong>transfer<",
 			"Tried, no effect")
-		// The trail has missed an attempt.
+		// Simulate an attempt that is missing from the audit trail.
 		w.EditRecord("payout-1", func(rec *store.Record) { rec.UnknownEffect = store.UnknownEffectOpen })
 		w.OpenPage(operation("payout-1")).WantAbsent("Tried, no effect")
 		w.EditRecord("payout-1", func(rec *store.Record) {

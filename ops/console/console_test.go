@@ -18,24 +18,25 @@ import (
 	"github.com/claimonce/claimonce/ops/console"
 )
 
-// "Rule N" in these tests refers to this list. A tired operator decides about money here, so a page never:
+// The tests in this package cite the following rules by number. The console must be safe for a tired operator who is
+// making decisions about money, so a page never:
 //
 //  1. scans or counts the table on load;
 //  2. receives dead letters on load;
 //  3. polls the store for each open tab;
 //  4. changes anything on GET;
 //  5. acts on a row that the operator has not seen, or that has changed since;
-//  6. offers "all that match";
-//  7. shows a message's body or a result without a click, a right and an audit entry;
-//  8. replaces itself while something is selected or typed;
+//  6. offers to act on all rows that match a filter;
+//  7. shows a message's body or a result without a click, a permission and an audit entry;
+//  8. refreshes while the operator has selected or typed something;
 //  9. hides the age of its data;
-//  10. says "nothing needs you" when it could not look;
+//  10. says "nothing needs you" when it was unable to check;
 //  11. loads anything from another host;
-//  12. puts a key into a path.
+//  12. puts a key in a URL path.
 
 type testEnv = consoletest.Harness
 
-// scene runs a parallel test in fake time, with the unknown refund order-17.
+// scene runs a parallel test in fake time, against a console with one refund, order-17, whose outcome is unknown.
 func scene(t *testing.T, test func(*testing.T, *testEnv), changes ...func(*console.Config)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -55,7 +56,7 @@ func operation(id string) string {
 	return "operation?id=" + url.QueryEscape(consoletest.RefundKey(id).StoreID())
 }
 
-// Rule 11.
+// The console must be self-contained wherever it is mounted (rule 11).
 func TestWorksUnderAnyPrefixWithoutJavaScript(t *testing.T) {
 	t.Parallel()
 	for _, prefix := range []string{"", "/admin/claimonce"} {
@@ -91,7 +92,7 @@ func TestADedupeClientAloneGivesAReadOnlyConsoleForThisMachine(t *testing.T) {
 	}, func(c *console.Config) { *c = console.Config{Client: &admin.Client{Dedupe: c.Client.Dedupe}} })
 }
 
-// The formula is that of https://www.w3.org/TR/WCAG22/#dfn-contrast-ratio.
+// The contrast ratio is defined in https://www.w3.org/TR/WCAG22/#dfn-contrast-ratio.
 func TestTextHasEnoughContrastInBothThemes(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
 		css := w.OpenPage("assets/base.css").Body

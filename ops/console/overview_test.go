@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Rule 3.
+// The load on the store must not grow with the number of open tabs (rule 3).
 func TestFiftyTabsShareOnePoll(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
 		w.Store.Loads.Store(0)
@@ -42,7 +42,7 @@ func addTenThousand(w *testEnv) {
 	}
 }
 
-// Each iteration has a new console, so nothing is cached. The aim is 200 ms.
+// Each iteration uses a new console, so nothing is cached. The target is 200 ms per page load.
 func BenchmarkTenThousandOperations(b *testing.B) {
 	w := consoletest.New(b)
 	w.AddUnknownRefunds("order-17")
@@ -53,7 +53,7 @@ func BenchmarkTenThousandOperations(b *testing.B) {
 	}
 }
 
-// Rule 9.
+// A page must always show how old its data is (rule 9).
 func TestAFailedPollKeepsTheOldListAndShowsItsAge(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
 		w.OpenPage("")
@@ -72,7 +72,7 @@ func taken(r *store.Record) {
 	r.Reconcile.Owner, r.Reconcile.Until = "reconciler", time.Now().Add(time.Minute)
 }
 
-// Rule 10.
+// The overview must not show "Nothing needs you" if there is a problem or it was unable to check (rule 10).
 func TestNoFalseAllClear(t *testing.T) {
 	t.Parallel()
 	for want, change := range map[string]func(*testEnv){
@@ -80,7 +80,7 @@ func TestNoFalseAllClear(t *testing.T) {
 		"Could not be read":           func(w *testEnv) { w.Store.LoadErr = consoletest.ErrDown },
 		"Cannot count":                func(w *testEnv) { w.Queue.DepthErr = consoletest.ErrDown },
 		"none is in flight":           func(w *testEnv) { w.Queue.Waiting = 240 },
-		"whether workers are running": func(w *testEnv) { w.Queue.Waiting, w.Queue.InFlight = 240, -1 }, // Kafka
+		"whether workers are running": func(w *testEnv) { w.Queue.Waiting, w.Queue.InFlight = 240, -1 }, // as on Kafka
 		"1 dead letter needs you":     func(w *testEnv) { w.Queue.AddDeadLetters("order-18") },
 		"1 operation needs you": func(w *testEnv) {
 			w.EditRecord("order-17", func(r *store.Record) { r.Reconcile.Until = time.Now() })
@@ -98,7 +98,7 @@ func TestNoFalseAllClear(t *testing.T) {
 	}
 }
 
-// Rule 10. The console has read the record before it joined the attention list.
+// The console reads the record before it needs attention. That stale copy must not cause a false all-clear (rule 10).
 func TestAnEarlierReadDoesNotHideAnUnknownOutcome(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
 		unknown := w.LoadRecord("order-17")
@@ -167,7 +167,7 @@ func TestAnUnknownOutcomeComesBeforeAnyNumberOfOlderRecords(t *testing.T) {
 func TestAnAttentionListTooLongToReadDoesNotHideAnUnknownOutcome(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
 		addOlder(w, 3000)
-		w.Store.ListTime = 2 * time.Second // Reading all pages would outlast the request.
+		w.Store.ListTime = 2 * time.Second // The request would time out before all pages were read.
 		w.OpenPage("").WantHTML("At least", "may be missing", "<h2>Unknown", "order-17")
 	})
 }
@@ -251,7 +251,7 @@ func TestABacklogOutsideTheScopeDoesNotHideAnUnknownOutcome(t *testing.T) {
 			w.EditRecord("first", func(r *store.Record) { r.Key.Operation, r.Key.ID = "accept", strconv.Itoa(i) })
 		}
 		w.Store.Delete(consoletest.RefundKey("first"))
-		w.Store.ListTime = time.Second // Reading the whole backlog would outlast the request.
+		w.Store.ListTime = time.Second // The request would time out before the whole backlog was read.
 		pass(time.Hour)
 		w.OpenPage("").WantHTML("1 operation needs you", "<h2>Unknown", "order-17")
 		w.Store.Delete(consoletest.RefundKey("order-17"))
@@ -264,11 +264,11 @@ func TestAnUnreadableRelayListDoesNotHideAnUnknownOutcome(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
 		w.Store.RelayErr = consoletest.ErrDown
 		w.OpenPage("").WantHTML("1 operation needs you", "the server is down", "order-17").WantAbsent("stale")
-		w.OpenPage("search?q=order").WantHTML("the server is down") // It could have missed a key.
+		w.OpenPage("search?q=order").WantHTML("the server is down") // The search results may be incomplete.
 		w.Store.Delete(consoletest.RefundKey("order-17"))
 		pass(10 * time.Second)
 		w.OpenPage("").WantHTML("Cannot count the unsent messages", "the server is down").
-			WantAbsent("too many").WantAbsent("list is empty").WantAbsent("Waiting operations") // no trend
+			WantAbsent("too many").WantAbsent("list is empty").WantAbsent("Waiting operations") // the trend chart
 		w.Store.RelayErr = nil
 		pass(10 * time.Second)
 		w.OpenPage("").WantHTML("Nothing needs you").WantAbsent("the server is down")

@@ -18,9 +18,9 @@ import (
 func TestEachDeclineCountsOnce(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		before, after string        // steps that complete
-		firstErr      error         // what the first attempt returns
-		outage        time.Duration // for how long no completion can be written
+		before, after string        // optional successful steps before and after the declined one
+		firstErr      error         // error returned by the first attempt
+		outage        time.Duration // how long the store fails to record completions
 		completions   float64
 	}{
 		"caught":                   {completions: 1},
@@ -63,7 +63,7 @@ func completeStep(ctx context.Context, op *dedupe.Operation, name string) {
 	}
 }
 
-// noCompletions fails completions for a while, but lets renewals pass.
+// noCompletions is a store that fails to write completed records until the given time. Lease renewals still succeed.
 type noCompletions struct {
 	store.Store
 

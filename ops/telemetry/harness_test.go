@@ -27,7 +27,7 @@ import (
 
 const operation = "refund"
 
-// harness is a worker whose telemetry is kept in memory. It lives inside a bubble.
+// harness runs a worker and records its telemetry in memory. The worker should run inside a synctest bubble.
 type harness struct {
 	*telemetry.Telemetry
 
@@ -59,7 +59,7 @@ func newHarness(t *testing.T, cfg telemetry.Config) *harness {
 	return h
 }
 
-// slow takes a moment for each write, as any store does but one in fake time.
+// slow is a store whose writes take a millisecond. Without the delay, their duration in fake time would be zero.
 type slow struct{ *memstore.Store }
 
 func (s slow) CompareAndSwap(
@@ -88,7 +88,7 @@ func newConsumer(
 	return w
 }
 
-// work runs a worker for a time.
+// work runs a worker for the duration d and then shuts it down.
 func (h *harness) work(d time.Duration, handle handler, cfg consumer.Config) {
 	h.t.Helper()
 	w := newConsumer(h.t, h.Telemetry, h.queue.Source(), h.store, handle, cfg)
@@ -113,7 +113,7 @@ func message(key, body string, more ...string) memqueue.Message {
 	return m
 }
 
-// series is one line of what is exported: the value, of a histogram the number of values.
+// series is one exported time series. For a histogram, value is the number of observations.
 type series struct {
 	name   string
 	labels attribute.Set
@@ -164,7 +164,7 @@ func points[N int64 | float64](all []series, name string, points []metricdata.Da
 	return all
 }
 
-// sum adds up the series of a metric that have these labels.
+// sum returns the total of the named metric across all series that have the given labels.
 func (h *harness) sum(name string, want ...attribute.KeyValue) (sum float64) {
 	h.t.Helper()
 	for _, s := range h.collect() {
@@ -175,7 +175,7 @@ func (h *harness) sum(name string, want ...attribute.KeyValue) (sum float64) {
 	return sum
 }
 
-// spanOf gives the spans of one key's deliveries, in order.
+// spansOf returns the spans for the deliveries of the given key, in the order in which they ended.
 func (h *harness) spansOf(id string) (all []sdktrace.ReadOnlySpan) {
 	hash := dedupe.Key{Operation: operation, ID: id}.Hash()
 	for _, s := range h.spans.Ended() {
@@ -188,7 +188,7 @@ func (h *harness) spansOf(id string) (all []sdktrace.ReadOnlySpan) {
 	return all
 }
 
-// looksUpInVain makes a consumer run a reconciler, whose lookups all fail.
+// looksUpInVain returns a recovery that makes the consumer run a reconciler whose lookups always fail.
 func looksUpInVain() dedupe.Recovery {
 	return reconcile.Lookup(time.Minute, reconcile.Step("pay", workertest.FixedLookup(false, workertest.ErrInjected)))
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/ops/telemetry"
 )
 
-// One event for each change of state, with fields that are documented, and no key in it.
+// Each transition is logged once, with only documented fields and without the raw key.
 func TestOneEventForEachTransition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -22,7 +22,7 @@ func TestOneEventForEachTransition(t *testing.T) {
 		h := newHarness(t, telemetry.Config{Logger: slog.New(slog.NewJSONHandler(&text, nil))})
 		h.queue.Send(message("secret-key", `{"amount":1}`, "Tenant", "acme"))
 		cfg := consumer.Config{Tenant: consumer.TenantAttribute("Tenant")}
-		h.work(time.Minute, done, cfg) // over renewals, which change no state
+		h.work(time.Minute, done, cfg) // Lease renewals change no state, so they must not be logged.
 		h.queue.Send(message("secret-key", `{"amount":1}`, "Tenant", "acme"))
 		h.work(time.Minute, done, cfg)
 		if strings.Contains(text.String(), "secret") {

@@ -28,7 +28,7 @@ import (
 
 func done(context.Context, *dedupe.Operation, refund) (string, error) { return "done", nil }
 
-// The ratios of replays and rejections can be computed from one counter, and its numbers are those of the deliveries.
+// A single counter counts every delivery by outcome, so the rates of duplicates and rejections can be derived from it.
 func TestDeliveriesByWhatBecameOfThem(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -115,7 +115,7 @@ func TestIncidents(t *testing.T) {
 	})
 }
 
-// How many outcomes are unknown is a number of its own, beside all that needs attention.
+// Unknown outcomes have their own gauge, in addition to being counted among the records that need attention.
 func TestUnknownOutcomesAreCounted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -137,10 +137,10 @@ func TestUnknownOutcomesAreCounted(t *testing.T) {
 	})
 }
 
-// A producer can invent tenants, keys and ids without end; the number of series must not follow.
+// A producer can send any number of distinct tenants, keys and IDs, but the number of series must stay bounded.
 func TestNoSeriesForEachKeyOrTenant(t *testing.T) {
 	t.Parallel()
-	for tenants, want := range map[int]int{0: 0, 3: 4} { // the three, and all others as one
+	for tenants, want := range map[int]int{0: 0, 3: 4} { // A limit of 3 gives three tenants plus "other".
 		synctest.Test(t, func(t *testing.T) {
 			h := newHarness(t, telemetry.Config{MaxTenants: tenants})
 			for i := range 50 {
@@ -158,7 +158,7 @@ func TestNoSeriesForEachKeyOrTenant(t *testing.T) {
 				t.Errorf("Tenants %d: series of %d tenants, want %d: %v", tenants, len(seen), want, seen)
 			}
 			for name, n := range of {
-				if n > len(dlqmeta.Reasons())+2 { // No metric has more series than that of the dead letters.
+				if n > len(dlqmeta.Reasons())+2 { // The dead-letter metric has the most series.
 					t.Errorf("Tenants %d: %s has %d series after 50 messages of 50 tenants", tenants, name, n)
 				}
 			}
@@ -169,7 +169,7 @@ func TestNoSeriesForEachKeyOrTenant(t *testing.T) {
 	}
 }
 
-// Counting costs next to nothing beside one call to a store.
+// The cost of recording metrics should be negligible compared to a single call to the store.
 func TestCountingAllocatesLittle(t *testing.T) {
 	h := newHarness(t, telemetry.Config{MaxTenants: 10})
 	cfg := h.InstrumentConsumer(consumer.Config{})
@@ -213,7 +213,7 @@ func TestSettingsThatAreWrong(t *testing.T) {
 	}
 }
 
-// A round is named after its item, so as a label it would make a series for each invoice.
+// A step in a loop is named after its item, so using the step name as a label would create a series for every invoice.
 func TestRoundsOfALoopAreNoLabels(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -235,7 +235,7 @@ func TestRoundsOfALoopAreNoLabels(t *testing.T) {
 	})
 }
 
-// The first incident must be an increase, from a zero that was read before it.
+// Counters of rare events must be exported at zero from the start, or the first event would not show up as an increase.
 func TestWhatIsRareBeginsAtZero(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -261,7 +261,8 @@ func of(operation string) attribute.KeyValue {
 	return attribute.String("claimonce.operation", operation)
 }
 
-// startShop runs refunds, whose bank is down, beside mails. Only the refunds have a reconciler.
+// startShop starts a worker with two routes: mail, which succeeds, and refund, whose bank is down. Only the refund
+// route has a lookup function.
 func (h *harness) startShop() (stop func()) {
 	h.t.Helper()
 	pay := func(context.Context, *dedupe.Operation, refund) (string, error) {
@@ -347,7 +348,7 @@ func TestUnknownTypesShareOneLabel(t *testing.T) {
 			t.Errorf("got %d dead letters, want 3", got)
 		}
 		for _, s := range all {
-			if s.name == "claimonce.start_time" { // It describes the process.
+			if s.name == "claimonce.start_time" { // This metric is per process, so it has no operation label.
 				continue
 			}
 			label, _ := s.labels.Value("claimonce.operation")

@@ -21,7 +21,7 @@ func clientBy(way aws.HTTPClient) *dynamodb.Client {
 	})
 }
 
-// made gives a table that Setup has made.
+// made creates the audit table with Setup and returns it.
 func made(t *testing.T, client *dynamodb.Client, cfg dynamoaudit.Config) *dynamoaudit.Table {
 	t.Helper()
 	if rep, err := dynamoaudit.Setup(t.Context(), client, "audit"); err != nil || len(rep.Problems) > 0 {
@@ -34,8 +34,8 @@ func made(t *testing.T, client *dynamodb.Client, cfg dynamoaudit.Config) *dynamo
 	return table
 }
 
-// create makes a table that is perhaps not as it should be: keys as "name type name type", and the attribute of its
-// TTL, if any.
+// create creates a table without using Setup, so that tests can give it the wrong schema. keys holds alternating
+// attribute names and types, partition key first. ttl is the TTL attribute, or empty to leave TTL disabled.
 func create(t *testing.T, client *dynamodb.Client, name, ttl string, keys ...string) {
 	t.Helper()
 	in := &dynamodb.CreateTableInput{TableName: &name, BillingMode: types.BillingModePayPerRequest}

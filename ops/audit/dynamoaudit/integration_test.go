@@ -23,7 +23,7 @@ import (
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
 )
 
-// other is a server by other authors: a client for what tests do beside, and options for Open.
+// other provides access to a third-party DynamoDB server: a client for direct calls, and the options to pass to Open.
 type other struct {
 	client *dynamodb.Client
 	opts   []func(*config.LoadOptions) error
@@ -46,7 +46,7 @@ func otherServer(t *testing.T) other {
 	}
 }
 
-// name is of a table of the test's own, which is deleted after it.
+// name returns a unique table name, and arranges for the table to be deleted when the test ends.
 func (o other) name(t *testing.T) string {
 	t.Helper()
 	name := "audit-" + rand.Text()
@@ -56,7 +56,8 @@ func (o other) name(t *testing.T) string {
 	return name
 }
 
-// made gives a table that Setup has made, and then looked at again, and whether the server has TTL.
+// made creates a table with Setup, checks that a second Setup changes nothing, and opens the table. It also reports
+// whether the server supports TTL.
 func (o other) made(t *testing.T, cfg dynamoaudit.Config) (table *dynamoaudit.Table, ttl bool) {
 	t.Helper()
 	name := o.name(t)
@@ -81,7 +82,7 @@ func TestIntegrationTrailInATable(t *testing.T) {
 	for i := range 30 {
 		audittest.WantHistory(t, table, audittest.NthOperationKey(i))
 	}
-	// Dynalite can be asked about TTL, but not told to switch it on.
+	// Dynalite can describe a table's TTL setting but cannot enable TTL.
 	if err := table.Check(t.Context()); (err != nil) == ttl {
 		t.Errorf("a server with TTL: %v, and Check says %v", ttl, err)
 	}
@@ -100,7 +101,7 @@ func TestIntegrationLongHistoryAndGaps(t *testing.T) {
 	for i := range list {
 		list[i].Reason = strings.Repeat("x", 1000)
 	}
-	for range 2 { // an entry that is appended again replaces itself
+	for range 2 { // Appending the same entries again must not create duplicates.
 		if err := table.Append(t.Context(), list); err != nil {
 			t.Fatal(err)
 		}

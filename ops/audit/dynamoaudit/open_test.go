@@ -26,7 +26,7 @@ func serve(t *testing.T, h http.Handler) string {
 	return s.URL
 }
 
-// local are the variables for a server, without those named.
+// local returns the AWS environment variables for the server at url, omitting any listed in without.
 func local(url string, without ...string) map[string]string {
 	vars := map[string]string{
 		"AWS_ENDPOINT_URL": url, "AWS_REGION": "eu-central-1",
@@ -83,7 +83,7 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 		table string
 		cfg   dynamoaudit.Config
 		says  []string
-		setup bool // it wraps ErrMisconfigured
+		setup bool // whether the error should wrap ErrMisconfigured
 	}{
 		"missing table": {
 			local(url), "audit",
@@ -143,7 +143,7 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 	}
 }
 
-// A worker needs no more than to write.
+// A worker should need only write permission on the audit table.
 func TestOpenDoesNotNeedToDescribeTheTable(t *testing.T) { //nolint:paralleltest // sets the environment
 	server := awstest.New()
 	made(t, clientOf(server), dynamoaudit.Config{})
@@ -158,7 +158,7 @@ func TestOpenDoesNotNeedToDescribeTheTable(t *testing.T) { //nolint:paralleltest
 	}
 }
 
-// A worker that is told to stop while it starts is not misconfigured.
+// A worker that is shut down during startup must not report a configuration error.
 func TestOpenThatIsCanceledDoesNotBlameTheCredentials(t *testing.T) { //nolint:paralleltest // sets the environment
 	basetest.SetIsolatedAWSEnv(t, local("http://127.0.0.1:1"))
 	ctx, cancel := context.WithCancel(t.Context())

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
 )
 
-// good are the keys that the table is to have.
+// good returns the audit table's correct key schema as alternating attribute names and types.
 func good() []string { return []string{"operation", "S", "entry_at", "S"} }
 
 func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
@@ -24,8 +24,8 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 	for name, c := range map[string]struct {
 		keys   []string
 		ttl    string
-		want   []string // of Check
-		atOnce bool     // Setup and Open see it too
+		want   []string // substrings expected in the error from Check
+		atOnce bool     // whether Check fails even with KeepForever, which needs no TTL
 	}{
 		"nothing":       {good(), "expires_at", nil, false},
 		"TTL off":       {good(), "", []string{"its TTL is off"}, false},
@@ -75,7 +75,7 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 func TestSetupFinishesWhatIsMissingAndChangesNothing(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		keys     []string // none: no table
+		keys     []string // key schema of the existing table, or nil if there is no table
 		ttl      string
 		want     dynamoaudit.Report
 		problems int
@@ -114,7 +114,7 @@ func TestSetupFinishesWhatIsMissingAndChangesNothing(t *testing.T) {
 	}
 }
 
-// Some local servers know no TTL at all, or can only describe it.
+// Some DynamoDB emulators do not support TTL at all, and others can describe it but not enable it.
 func TestMissingTTLIsAWarning(t *testing.T) {
 	t.Parallel()
 	for _, operation := range []string{"DescribeTimeToLive", "UpdateTimeToLive"} {
@@ -138,7 +138,8 @@ func TestMissingTTLIsAWarning(t *testing.T) {
 	}
 }
 
-// What is not permitted is no missing ability: the table would stay without TTL, and nobody would know.
+// Setup must not mistake a missing permission for a server without TTL support, or the table could be left without TTL
+// and nobody would notice.
 func TestSetupFailsWhereItMayNotSwitchTTLOn(t *testing.T) {
 	t.Parallel()
 	for _, operation := range []string{"CreateTable", "DescribeTable", "DescribeTimeToLive", "UpdateTimeToLive"} {
@@ -168,7 +169,7 @@ func TestSetupWaitsForTheTableAndEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := awstest.New()
-		// Not visible yet.
+		// Simulate a new table that is not yet visible to DescribeTable.
 		remove := server.Inject(awstest.FailBefore("DescribeTable", 400, "ResourceNotFoundException"))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()

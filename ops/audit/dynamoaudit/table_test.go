@@ -26,14 +26,14 @@ import (
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
 )
 
-// The response of the first batch is lost, so that its entries are written twice.
+// The response to the first batch is dropped, so its entries are written twice. They must still appear only once.
 func TestHistoryOfOneOperationIsOneQuery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := awstest.New()
 		table := made(t, clientOf(server), dynamoaudit.Config{})
 		server.Inject(awstest.DropResponse("BatchWriteItem").Once())
-		audittest.RunAuditedOperations(t, table, 20) // 60 items: three batches
+		audittest.RunAuditedOperations(t, table, 20) // This writes 60 items in three batches.
 		server.ResetCalls()
 		audittest.WantHistory(t, table, audittest.NthOperationKey(7))
 		if n := server.CallCount(""); n != 1 {
@@ -99,10 +99,10 @@ func TestCopiesOfOutcomesAreSpreadAndExpireEarly(t *testing.T) {
 	for i := range list {
 		list[i].From, list[i].To = "in_progress", "completed"
 	}
-	audittest.MustAppend(t, table, list[:40]...) // A repeat must replace its copy.
+	audittest.MustAppend(t, table, list[:40]...) // These are appended again below, which must not add copies.
 	audittest.MustAppend(t, table, list...)
 	server.ResetCalls()
-	// Each query may read 32 entries, so no partition holds more than a tenth.
+	// Each query reads at most 32 entries, so this fails if any partition holds more than a tenth of the 320.
 	got, more, err := table.Outcomes(t.Context(), time.Time{}, 512)
 	audittest.WantEntriesInOrder(t, got, err, len(list))
 	if more || server.CallCount("") != 16 || server.CallCount("Query") != 16 {
@@ -133,7 +133,7 @@ func TestACopyOfAnOutcomeLastsTwoDaysOrAShorterRetention(t *testing.T) {
 	}
 }
 
-// item is the only one of the table.
+// item returns the only item in the audit table.
 func item(t *testing.T, client *dynamodb.Client) map[string]types.AttributeValue {
 	t.Helper()
 	out, err := client.Scan(t.Context(), &dynamodb.ScanInput{TableName: aws.String("audit")})
@@ -143,14 +143,14 @@ func item(t *testing.T, client *dynamodb.Client) map[string]types.AttributeValue
 	return out.Items[0]
 }
 
-// TTL counts whole seconds; an entry goes at the first one at which its retention is over.
+// DynamoDB's TTL is in whole seconds, so the expiry time is rounded up to keep an entry for its full retention period.
 func TestExpiryIsInWholeSecondsAndNeverTooEarly(t *testing.T) {
 	t.Parallel()
 	noon := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	for name, c := range map[string]struct {
 		at        time.Time
 		retention time.Duration
-		want      time.Time // zero: never
+		want      time.Time // zero if the entry never expires
 	}{
 		"default":             {noon, 0, noon.AddDate(0, 0, 400)},
 		"whole":               {noon, time.Hour, noon.Add(time.Hour)},
@@ -222,7 +222,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 	})
 }
 
-// The whole batch is rejected for one entry; the trail then finds out which.
+// One invalid entry causes the whole batch to be rejected. It is up to the trail to find the offending entry.
 func TestAnEntryThatCanNeverBeKeptIsRejected(t *testing.T) {
 	t.Parallel()
 	table := made(t, clientOf(awstest.New()), dynamoaudit.Config{})
@@ -239,14 +239,15 @@ func TestAnEntryThatCanNeverBeKeptIsRejected(t *testing.T) {
 	}
 }
 
-// A worker's policy lets it write to an operation's history, but not to the decisions.
+// A worker's IAM policy lets it write to an operation's history but not to the decisions partition, so a decision that
+// appears only in the history may be forged.
 func TestHistoryMarksADecisionThatOnlyAWorkerCanHaveWritten(t *testing.T) {
 	t.Parallel()
 	client, list := clientOf(awstest.New()), audittest.SampleEntries(audittest.NthOperationKey(1), 3)
 	table := made(t, client, dynamoaudit.Config{})
 	list[0].Operator, list[1].Operator = "kim", "kim"
 	audittest.MustAppend(t, table, list[:2]...)
-	for _, e := range list[1:] { // It replaces one decision, and invents another.
+	for _, e := range list[1:] { // Overwrite one real decision and forge a new one.
 		e.Operator, e.Caller, e.Reason = "kim", "arn:aws:iam::123456789012:user/kim", "pay it again"
 		data, _ := json.Marshal(e)
 		id := dedupe.Key{Tenant: e.Tenant, Operation: e.Operation, ID: e.KeyHash}.StoreID()
@@ -320,12 +321,12 @@ func TestACorruptItemHidesNoOtherEntry(t *testing.T) {
 
 func sortKeyOf(e audit.Entry) string { return e.Time.Format("2006-01-02T15:04:05.000000000Z ") + e.ID }
 
-// sparing is a server that takes of each BatchWriteItem no more than it likes and hands the rest back, as DynamoDB does
-// where a partition is busy.
+// sparing is an HTTP client that forwards only some of the items in each BatchWriteItem request and returns the rest as
+// unprocessed, as DynamoDB does when a partition is throttled.
 type sparing struct {
 	base  aws.HTTPClient
-	takes []int // of each call; the last for all that follow
-	calls []int // how many were asked for
+	takes []int // number of items to accept in each call; the last value repeats
+	calls []int // number of items submitted in each call
 }
 
 type puts map[string][]json.RawMessage
@@ -383,7 +384,7 @@ func TestWhatIsLeftUnprocessedIsWrittenAgainAfterAPause(t *testing.T) {
 		if err := table.Append(t.Context(), audittest.SampleEntries(audittest.NthOperationKey(1), 30)); err != nil {
 			t.Fatal(err)
 		}
-		// doubled from 50 ms to 1 s at most, eight of them, and none before the second batch
+		// The first batch backs off eight times, doubling from 50 ms to a cap of 1 s. The second batch is not delayed.
 		if took := time.Since(began); took != 4550*time.Millisecond {
 			t.Errorf("took %v", took)
 		}
@@ -395,7 +396,7 @@ func TestWhatIsLeftUnprocessedIsWrittenAgainAfterAPause(t *testing.T) {
 	})
 }
 
-// They are transient: the trail gives the same entries again.
+// Unprocessed entries are a transient failure that the trail should retry, so the error must not be ErrRejected.
 func TestEntriesThatStayUnprocessedAreAnErrorWhenTheContextEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
