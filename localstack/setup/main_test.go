@@ -33,17 +33,17 @@ func TestRunTwiceThenDiffer(t *testing.T) {
 			"dead-letter queue claimonce-refunds-dlq", "queue claimonce-refunds", "table claimonce",
 		} {
 			if line := resource + ": " + want; !strings.Contains(out, line) {
-				t.Errorf("the output lacks %q:\n%s", line, out)
+				t.Errorf("output does not contain %q:\n%s", line, out)
 			}
 		}
 	}
 
 	out, err := setup(t, "-endpoint", url, "-max-receive-count", "7")
 	if err == nil || !strings.Contains(err.Error(), "maxReceiveCount is 100, wanted 7") {
-		t.Errorf("got error %v, want it to name the count that differs", err)
+		t.Errorf("got error %v, want it to report the maxReceiveCount mismatch", err)
 	}
 	if !strings.Contains(out, "table claimonce: up to date") {
-		t.Errorf("a queue that differs kept the table from being looked at:\n%s", out)
+		t.Errorf("the table was not checked after the queue mismatch:\n%s", out)
 	}
 }
 
@@ -63,11 +63,11 @@ func TestServiceWithoutAnEmulatorIsRefusedBeforeAnyCall(t *testing.T) {
 			env:  env{"AWS_ENDPOINT_URL": closedPort, "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "true"},
 			want: "no endpoint for SQS",
 		},
-		"AWS in a variable": {
+		"real AWS endpoint in the environment": {
 			env:  env{"AWS_ENDPOINT_URL": closedPort, "AWS_ENDPOINT_URL_DYNAMODB": "https://ddb.eu-west-1.api.aws"},
 			want: "belongs to AWS",
 		},
-		"AWS in the flag": {args: "-endpoint http://SQS.cn-north-1.AmazonAWS.com.cn", want: "belongs to AWS"},
+		"real AWS endpoint flag": {args: "-endpoint http://SQS.cn-north-1.AmazonAWS.com.cn", want: "belongs to AWS"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			vars := env{"AWS_REGION": "eu-west-1", "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}
@@ -95,7 +95,7 @@ func TestProfileGivesItsEndpointButNotItsCredentials(t *testing.T) {
 	aws := awstest.New()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if got := r.Header.Get("Authorization"); !strings.Contains(got, "Credential=test/") {
-			t.Errorf("got the signature %q, want one of the key test", got)
+			t.Errorf("got Authorization header %q, want a signature made with the test credentials", got)
 		}
 		aws.ServeHTTP(w, r)
 	}))

@@ -50,7 +50,7 @@ func TestBadFlagsAreRejectedWithAllReasons(t *testing.T) {
 		}
 		for _, want := range c.want {
 			if !strings.Contains(err.Error(), want) {
-				t.Errorf("parse(%q): got %q, want it to say %q", c.args, err, want)
+				t.Errorf("parse(%q): got %q, want it to contain %q", c.args, err, want)
 			}
 		}
 	}

@@ -81,16 +81,16 @@ func ensured(t *testing.T, api sqsAPI, args ...string) resourceReport {
 func TestQueuesAreCreatedOnce(t *testing.T) {
 	t.Parallel()
 	for name, api := range map[string]*fakeSQS{
-		"typed error":         {queues: map[string]map[string]string{}},
-		"untyped error":       {queues: map[string]map[string]string{}, untyped: true},
-		"another run creates": {queues: map[string]map[string]string{}, raced: true},
+		"typed error":          {queues: map[string]map[string]string{}},
+		"untyped error":        {queues: map[string]map[string]string{}, untyped: true},
+		"created concurrently": {queues: map[string]map[string]string{}, raced: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for range 2 {
 				found := ensured(t, api, "-queue", "pay")
 				if err := found.err(); err != nil {
-					t.Errorf("a fresh queue differs: %v", err)
+					t.Errorf("a newly created queue has unexpected settings: %v", err)
 				}
 			}
 			if want := 2; !api.raced && len(api.created) != want {
@@ -155,11 +155,11 @@ func TestEveryDifferenceIsNamedAndNothingChanged(t *testing.T) {
 		"queue pay: maxReceiveCount is 3, wanted 100",
 	} {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("the error lacks %q:\n%v", want, err)
+			t.Errorf("error does not contain %q:\n%v", want, err)
 		}
 	}
 	if strings.Contains(err.Error(), "MessageRetentionPeriod") {
-		t.Errorf("the error names a setting that is as wanted:\n%v", err)
+		t.Errorf("the error mentions a setting that is already correct:\n%v", err)
 	}
 	if !maps.Equal(api.queues["pay"], theirs) {
 		t.Errorf("the existing queue was changed: got %v, want %v", api.queues["pay"], theirs)
@@ -207,7 +207,7 @@ func (f failing) GetQueueUrl(
 func (failing) CreateQueue(
 	context.Context, *sqs.CreateQueueInput, ...func(*sqs.Options),
 ) (*sqs.CreateQueueOutput, error) {
-	panic("created a queue although it is unknown whether one exists")
+	panic("created a queue without knowing whether it already exists")
 }
 
 func (failing) GetQueueAttributes(

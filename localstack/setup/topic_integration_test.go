@@ -20,7 +20,7 @@ import (
 func TestServerDeliversWhatIsPublishedToTheTopic(t *testing.T) {
 	endpoint := os.Getenv("CLAIMONCE_SQS_ENDPOINT")
 	if endpoint == "" {
-		t.Fatal("CLAIMONCE_SQS_ENDPOINT is not set: name a server of SQS and SNS, for example http://127.0.0.1:4566")
+		t.Fatal("set CLAIMONCE_SQS_ENDPOINT to the URL of an SQS and SNS server, for example http://127.0.0.1:4566")
 	}
 	t.Setenv("AWS_ENDPOINT_URL", endpoint)
 	t.Setenv("AWS_REGION", "us-east-1")
@@ -44,7 +44,7 @@ func TestServerDeliversWhatIsPublishedToTheTopic(t *testing.T) {
 				}
 				for _, resource := range []string{"topic " + topic, "subscription of " + queue + " to " + topic} {
 					if line := resource + ": " + want; !strings.Contains(out, line) {
-						t.Errorf("the output lacks %q:\n%s", line, out)
+						t.Errorf("output does not contain %q:\n%s", line, out)
 					}
 				}
 			}

@@ -103,7 +103,7 @@ func TestATopicIsMadeOnceAndTheQueueIsOpenBeforeItIsSubscribed(t *testing.T) {
 		t.Errorf("got subscriptions %v, want one with raw delivery", topics.subscriptions)
 	}
 	if topics.early {
-		t.Error("the queue was subscribed before it let the topic in: what is published between the two is lost")
+		t.Error("the queue was subscribed before its policy allowed the topic to send, so messages could be lost")
 	}
 }
 
@@ -120,7 +120,7 @@ func TestDifferencesOfATopicAreNamedAndNothingIsChanged(t *testing.T) {
 		"subscription of pay to orders: RawMessageDelivery is false, wanted true",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want it to name %q", err, want)
+			t.Errorf("got %v, want it to contain %q", err, want)
 		}
 	}
 	if got := queues.queues["pay"]["Policy"]; got != theirs {

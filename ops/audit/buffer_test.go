@@ -38,7 +38,7 @@ func TestOneCallerWaitsInVainAndTheNextOnlyOnceThereWasRoom(t *testing.T) {
 		ms := time.Millisecond
 		if !slices.Equal(first, []time.Duration{0, 0, 7 * ms, 0}) ||
 			!slices.Equal(second, []time.Duration{0, 7 * ms, 0}) {
-			t.Errorf("held for %v, and then for %v", first, second)
+			t.Errorf("Observe blocked for %v and then for %v, want one 7ms wait in each round", first, second)
 		}
 		close(gate)
 		if err := trail.Close(t.Context()); err != nil {
@@ -100,7 +100,7 @@ func TestACallerThatWaitsGetsTheRoom(t *testing.T) {
 		}
 		time.AfterFunc(time.Millisecond, func() { close(gate) })
 		if d := held(t, trail); d != time.Millisecond {
-			t.Errorf("held for %v", d)
+			t.Errorf("Observe blocked for %v", d)
 		}
 		if err := trail.Close(t.Context()); err != nil {
 			t.Error(err)
@@ -128,13 +128,13 @@ func TestCloseLetsWaitersGo(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if err := trail.Close(ctx); err == nil {
-			t.Error("Close says nothing of what was not appended")
+			t.Error("Close returned nil even though some entries were not appended")
 		}
 		if d := <-done; d != 0 {
-			t.Errorf("held for %v", d)
+			t.Errorf("Observe blocked for %v", d)
 		}
 		if d := held(t, trail); d != 0 || trail.Counts().Dropped != 2 {
-			t.Errorf("after Close: held for %v, %+v", d, trail.Counts())
+			t.Errorf("after Close: Observe blocked for %v with counts %+v, want no wait and 2 drops", d, trail.Counts())
 		}
 		release()
 	})
@@ -175,7 +175,7 @@ func TestManyObserveAtOnce(t *testing.T) {
 		}
 		all.Wait()
 		if err := trail.Close(t.Context()); err != nil {
-			t.Errorf("again: %v", err)
+			t.Errorf("second Close: %v", err)
 		}
 		c, missing, entries := trail.Counts(), int64(0), 0
 		for i, e := range sink.entries {
@@ -190,7 +190,7 @@ func TestManyObserveAtOnce(t *testing.T) {
 		}
 		if int64(entries)+c.Dropped != workers*each || c.Appended != int64(len(sink.entries)) ||
 			missing == 0 || missing > c.Dropped || c.Waiting != 0 {
-			t.Errorf("%d entries, %d missing by the trail, %+v", entries, missing, c)
+			t.Errorf("got %d entries and markers for %d drops, with counts %+v", entries, missing, c)
 		}
 	})
 }

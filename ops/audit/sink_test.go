@@ -38,7 +38,7 @@ func TestJSONLinesGoOnAfterATornWrite(t *testing.T) {
 	w := &full{}
 	sink, batch := audit.JSONLines(w), []audit.Entry{{ID: "a", Event: "claim"}, {ID: "b", Event: "complete"}}
 	if err := sink.Append(t.Context(), batch); err == nil {
-		t.Fatal("a write that failed is no error")
+		t.Fatal("Append returned nil even though the write failed")
 	}
 	if err := sink.Append(t.Context(), batch); err != nil {
 		t.Fatal(err)
@@ -61,7 +61,7 @@ func TestJSONLinesLeaveNoEmptyLine(t *testing.T) {
 		return w.Write(p)
 	}))
 	if err := sink.Append(t.Context(), []audit.Entry{{ID: "a"}}); err == nil {
-		t.Fatal("a write that failed is no error")
+		t.Fatal("Append returned nil even though the write failed")
 	}
 	down = false
 	if err := sink.Append(t.Context(), []audit.Entry{{ID: "a"}}); err != nil || !strings.HasPrefix(w.String(), "{") {
@@ -102,10 +102,10 @@ func TestReopenFollowsARename(t *testing.T) {
 		t.Fatal(err)
 	}
 	if data, err := os.ReadFile(path); err != nil || len(data) == 0 {
-		t.Errorf("got %q, %v, want the entry under the new name", data, err)
+		t.Errorf("got %q, %v, want the entry in a new file at the original path", data, err)
 	}
 	if err := f.Close(); err != nil || !errors.Is(f.Append(t.Context(), nil), os.ErrClosed) {
-		t.Errorf("got %v, and an append after Close", err)
+		t.Errorf("Close returned %v; want it to succeed and a later Append to return os.ErrClosed", err)
 	}
 }
 
@@ -128,7 +128,7 @@ func whole(t *testing.T) audit.Entry {
 		case []audit.Step:
 			f.Set(reflect.ValueOf([]audit.Step{{Name: "pay", StartedAt: time.Unix(1, 5).UTC(), State: "completed"}}))
 		default:
-			t.Fatalf("%s: this test cannot fill a field of the type %s", v.Type().Field(i).Name, f.Type())
+			t.Fatalf("%s: this test cannot fill a field of type %s", v.Type().Field(i).Name, f.Type())
 		}
 	}
 	return e

@@ -97,10 +97,10 @@ func TestCloseDoesNotWaitForASinkThatIgnoresItsContext(t *testing.T) {
 				release()
 				synctest.Wait()
 				if c := trail.Counts(); c.Appended != 2 || c.Waiting != 3 {
-					t.Errorf("after Close has said what is left, the sink gets more: %+v", c)
+					t.Errorf("got counts %+v, want no further batches appended after Close timed out", c)
 				}
 				if err := trail.Close(t.Context()); err == nil || !strings.Contains(err.Error(), "3 entries") {
-					t.Errorf("again: got %v", err)
+					t.Errorf("second Close: got %v", err)
 				}
 			})
 		})
@@ -152,14 +152,14 @@ func TestSinkIsToldToEnd(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		if err := trail.Close(ctx); err == nil {
-			t.Error("Close says nothing of what was not appended")
+			t.Error("Close returned nil even though some entries were not appended")
 		}
 		synctest.Wait()
 		for i := range ended {
 			ended[i] = ended[i].Round(time.Second)
 		}
 		if fmt.Sprint(ended) != "[10s 14s]" {
-			t.Errorf("the calls' contexts ended after %v", ended)
+			t.Errorf("the sink's contexts were canceled after %v, want [10s 14s]", ended)
 		}
 	})
 }
@@ -222,12 +222,12 @@ func TestASinkThatRejectsEverythingIsPausedFor(t *testing.T) {
 		trail.Observe(t.Context(), completion("k"))
 		time.Sleep(20 * time.Second) // The drop marker is retried after delays of 1, 2, 4, 4, 4 and 4 seconds.
 		if c, n := trail.Counts(), calls.Load(); n < 5 || n > 8 || c.Rejected != 1 || c.Waiting != 1 {
-			t.Errorf("%d calls in 20 s, %+v", n, c)
+			t.Errorf("got %d sink calls in 20s and counts %+v, want 5 to 8 calls, 1 rejected and 1 waiting", n, c)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := trail.Close(ctx); err == nil {
-			t.Error("Close says nothing of what was not appended")
+			t.Error("Close returned nil even though some entries were not appended")
 		}
 	})
 }

@@ -88,7 +88,7 @@ func TestTrailShowsAnOperationWithoutHoleAndWithoutItsKey(t *testing.T) {
 		at, events := "not_seen", []string{}
 		for _, e := range sink.entries {
 			if e.From != at {
-				t.Errorf("%s begins at %s after %s", e.Event, e.From, at)
+				t.Errorf("event %s starts from state %s, but the previous state was %s", e.Event, e.From, at)
 			}
 			at = e.To
 			events = append(events, e.Event)
@@ -152,7 +152,7 @@ func TestHangingSinkCostsNoMoreThanTheWait(t *testing.T) {
 			missing += e.Dropped
 		}
 		if c.Dropped == 0 || missing != c.Dropped {
-			t.Errorf("the trail says that %d are missing, the counts %+v", missing, c)
+			t.Errorf("markers report %d dropped entries, want a nonzero number that matches the counts %+v", missing, c)
 		}
 	})
 }
@@ -226,13 +226,13 @@ func TestLastDropsAreLoggedAtClose(t *testing.T) {
 		gate <- struct{}{} // Let the sink append the drop marker.
 		synctest.Wait()
 		if n := strings.Count(said.String(), "dropped=3"); n != 1 {
-			t.Fatalf("logged %q, want the first drops", said)
+			t.Fatalf("logged %q, want one warning about the first 3 drops", said)
 		}
 		burst()
 		go func() { gate <- struct{}{}; gate <- struct{}{}; gate <- struct{}{} }()
 		time.Sleep(time.Second)
 		if n := strings.Count(said.String(), "\n"); n != 1 {
-			t.Errorf("logged %q within logEvery", said)
+			t.Errorf("logged %q, want only one line within logInterval", said)
 		}
 		if err := trail.Close(t.Context()); err != nil {
 			t.Fatal(err)
@@ -273,7 +273,7 @@ func TestASinkThatHangsIsLoggedOnceItIsLateAndThenEachLogEvery(t *testing.T) {
 		}
 		time.Sleep(10 * time.Minute)
 		if n := strings.Count(said.String(), "is not responding"); n < 8 || n > 10 {
-			t.Errorf("%d lines in ten minutes", n)
+			t.Errorf("got %d log lines in ten minutes, want about one per minute", n)
 		}
 		release()
 		if err := trail.Close(t.Context()); err != nil {
@@ -317,11 +317,11 @@ func TestASinkThatIsDownIsLoggedAtMostEachLogEvery(t *testing.T) {
 		time.Sleep(10*time.Minute - time.Second)
 		synctest.Wait()
 		if n := strings.Count(said.String(), "\n"); n < 9 || n > 10 {
-			t.Errorf("%d lines in ten minutes", n)
+			t.Errorf("got %d log lines in ten minutes, want about one per minute", n)
 		}
 		ctx := t.Context()
 		if err := trail.Close(ctx); err == nil {
-			t.Error("nothing was appended, and Close says nothing")
+			t.Error("Close returned nil even though no entries were appended")
 		}
 	})
 }
@@ -331,7 +331,7 @@ func TestBadSettingsAreRejectedTogether(t *testing.T) {
 	_, err := audit.New(nil, audit.Config{BufferSize: -1})
 	for _, part := range []string{"sink is nil", "BufferSize"} {
 		if !strings.Contains(fmt.Sprint(err), part) {
-			t.Errorf("got %v, want it to name %s", err, part)
+			t.Errorf("got %v, want it to mention %s", err, part)
 		}
 	}
 }

@@ -148,7 +148,7 @@ func (d *day) compare() compare.Comparison {
 	found, err := compare.Run(d.t.Context(), d.client.Dedupe, d.Statement)
 	hasGap := errors.Is(err, compare.ErrInconclusive) && strings.Contains(err.Error(), d.gap)
 	if d.gap == "" && err != nil || d.gap != "" && !hasGap {
-		d.t.Errorf("got the error %v, want %q", err, d.gap)
+		d.t.Errorf("got error %v, want %q", err, d.gap)
 	}
 	d.checkOtherOrders(found, err)
 	return found
@@ -177,7 +177,7 @@ func (d *day) checkOtherOrders(want compare.Comparison, wantErr error) {
 		client := must(dedupe.NewClient(shuffled{records, seed}, dedupe.Config{}))
 		got, err := compare.Run(d.t.Context(), client, d.Statement)
 		if !reflect.DeepEqual(got, want) || fmt.Sprint(err) != fmt.Sprint(wantErr) {
-			d.t.Fatalf("in another order: got %+v, %v\nwant %+v, %v", got, err, want, wantErr)
+			d.t.Fatalf("with shuffled records: got %+v, %v\nwant %+v, %v", got, err, want, wantErr)
 		}
 	}
 }

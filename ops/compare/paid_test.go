@@ -29,14 +29,14 @@ func TestOnlyAnOrderWithAllItsStepsIsPaid(t *testing.T) {
 
 		got := must(compare.FindPaid(orders, append(d.Lines, d.Lines...)))
 		if want := []dedupe.Key{d.key("paid"), d.key("twice"), d.key("rekeyed")}; !slices.Equal(got.Paid, want) {
-			t.Errorf("got the paid keys %v, want %v", got.Paid, want)
+			t.Errorf("got paid keys %v, want %v", got.Paid, want)
 		}
 		p := got.Partial
 		if len(p) != 1 || p[0].Key != d.key("half") || !slices.Equal(p[0].UnbookedSteps, []string{"pay/x"}) {
-			t.Errorf("got the partially paid %v, want half without pay/x", p)
+			t.Errorf("got partially paid orders %v, want only order \"half\" with step pay/x unbooked", p)
 		}
 		if want := []dedupe.Key{d.key("never")}; !slices.Equal(got.Unpaid, want) {
-			t.Errorf("got the unpaid keys %v, want %v", got.Unpaid, want)
+			t.Errorf("got unpaid keys %v, want %v", got.Unpaid, want)
 		}
 		if got, want := inWords(got.Discrepancies), "duplicate twice pay/x re_4 re_5; no_record re_7"; got != want {
 			t.Errorf("got %q, want %q", got, want)
@@ -93,7 +93,7 @@ func TestThePaymentOfARetriedImportIsFoundAfterASecondRestore(t *testing.T) {
 			d.importKey("plain")
 			d.importKey("a")
 			if got := d.compare(); got.Matched != 2 || len(got.Discrepancies) > 0 {
-				d.t.Errorf("%+v: got %+v, want two agreed steps", c, got)
+				d.t.Errorf("%+v: got %+v, want two matched steps", c, got)
 			}
 		})
 	}

@@ -39,7 +39,7 @@ func TestReadStatementAsksForUTF8IfTheEncodingPreventsAMatch(t *testing.T) {
 			},
 		})
 		if (err != nil) != c.wantErr || strings.Contains(fmt.Sprint(err), "UTF-8") != c.wantErr {
-			t.Errorf("%s: got %v, want an error that names UTF-8: %t", c.name, err, c.wantErr)
+			t.Errorf("%s: got %v, want an error that mentions UTF-8: %t", c.name, err, c.wantErr)
 		}
 	}
 }

@@ -27,8 +27,8 @@ func TestFiftyTabsShareOnePoll(t *testing.T) {
 			pass(5 * time.Second)
 		}
 		pass(time.Hour)
-		basetest.WantEqual(t, "looks in 30 s and an unwatched hour", w.Store.AttentionLists.Load(), 3)
-		basetest.WantEqual(t, "looks at the relay's list", w.Store.RelayLists.Load(), 3)
+		basetest.WantEqual(t, "attention list reads in 30 s plus an idle hour", w.Store.AttentionLists.Load(), 3)
+		basetest.WantEqual(t, "relay list reads", w.Store.RelayLists.Load(), 3)
 		basetest.WantEqual(t, "loads", w.Store.Loads.Load(), 1)
 		wantUntouched(t, w)
 	})
@@ -176,7 +176,7 @@ func TestAPartiallyReadAttentionListIsNoAllClear(t *testing.T) {
 	scene(t, func(t *testing.T, w *testEnv) {
 		w.EditRecord("order-17", exhausted)
 		w.Store.ListTime = 6 * time.Second
-		w.OpenPage("").WantHTML("Cannot tell what needs you").WantAbsent("list is empty")
+		w.OpenPage("").WantHTML("Cannot tell what needs you").WantAbsent("No operation needs attention")
 	})
 }
 
@@ -184,7 +184,7 @@ func TestTableWithoutTheIndexIsNeitherAnErrorNorAnAllClear(t *testing.T) {
 	scene(t, func(_ *testing.T, w *testEnv) {
 		w.Store.ListErr = store.ErrNoIndex
 		w.OpenPage("").WantHTML("This table has no index", "cannot show unknown outcomes").
-			WantAbsent("list is empty").WantAbsent("needs you").WantAbsent("Cannot tell")
+			WantAbsent("No operation needs attention").WantAbsent("needs you").WantAbsent("Cannot tell")
 	})
 }
 
@@ -268,7 +268,8 @@ func TestAnUnreadableRelayListDoesNotHideAnUnknownOutcome(t *testing.T) {
 		w.Store.Delete(consoletest.RefundKey("order-17"))
 		pass(10 * time.Second)
 		w.OpenPage("").WantHTML("Cannot count the unsent messages", "the server is down").
-			WantAbsent("too many").WantAbsent("list is empty").WantAbsent("Waiting operations") // the trend chart
+			WantAbsent("too many").WantAbsent("No operation needs attention").
+			WantAbsent("Waiting operations") // the trend chart
 		w.Store.RelayErr = nil
 		pass(10 * time.Second)
 		w.OpenPage("").WantHTML("Nothing needs you").WantAbsent("the server is down")

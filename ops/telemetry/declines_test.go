@@ -23,12 +23,12 @@ func TestEachDeclineCountsOnce(t *testing.T) {
 		outage        time.Duration // how long the store fails to record completions
 		completions   float64
 	}{
-		"caught":                   {completions: 1},
-		"caught after a hold":      {before: "reserve", completions: 1},
-		"replayed by a retry":      {firstErr: dedupe.NotCommitted(errors.New("later")), completions: 1},
-		"recorded after an outage": {outage: time.Minute, completions: 1},
-		"returned":                 {firstErr: dedupe.Permanent(dedupe.ErrDeclined)},
-		"followed by a fallback":   {after: "voucher"},
+		"caught":                        {completions: 1},
+		"caught after a completed step": {before: "reserve", completions: 1},
+		"replayed by a retry":           {firstErr: dedupe.NotCommitted(errors.New("later")), completions: 1},
+		"recorded after an outage":      {outage: time.Minute, completions: 1},
+		"returned":                      {firstErr: dedupe.Permanent(dedupe.ErrDeclined)},
+		"followed by a fallback":        {after: "voucher"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -86,7 +86,7 @@ func TestDeclinesAreExportedBeforeTheFirstOne(t *testing.T) {
 		h.work(time.Second, done, consumer.Config{})
 		for _, name := range []string{"claimonce.declined.steps", "claimonce.declined.completions"} {
 			if !slices.ContainsFunc(h.collect(), func(s series) bool { return s.name == name }) {
-				t.Errorf("got no series of %s, want one at zero", name)
+				t.Errorf("got no series for %s, want one at zero", name)
 			}
 		}
 	})

@@ -150,7 +150,7 @@ func (h *harness) collect() (all []series) {
 					all = append(all, series{m.Name, p.Attributes, float64(p.Count)})
 				}
 			default:
-				h.t.Fatalf("%s holds a %T, which this test does not read", m.Name, d)
+				h.t.Fatalf("%s has unsupported data type %T", m.Name, d)
 			}
 		}
 	}

@@ -132,7 +132,7 @@ func TestUnknownOutcomesAreCounted(t *testing.T) {
 		})
 		unknown, all := h.sum("claimonce.unknown.records"), h.sum("claimonce.attention.records")
 		if unknown != 1 || all != 2 {
-			t.Errorf("%v unknown of %v that need attention, want 1 of 2", unknown, all)
+			t.Errorf("got %v unknown records and %v that need attention, want 1 and 2", unknown, all)
 		}
 	})
 }
@@ -155,15 +155,15 @@ func TestNoSeriesForEachKeyOrTenant(t *testing.T) {
 				}
 			}
 			if len(seen) != want || want > 0 && !seen["other"] {
-				t.Errorf("Tenants %d: series of %d tenants, want %d: %v", tenants, len(seen), want, seen)
+				t.Errorf("MaxTenants %d: got series for %d tenants, want %d: %v", tenants, len(seen), want, seen)
 			}
 			for name, n := range of {
 				if n > len(dlqmeta.Reasons())+2 { // The dead-letter metric has the most series.
-					t.Errorf("Tenants %d: %s has %d series after 50 messages of 50 tenants", tenants, name, n)
+					t.Errorf("MaxTenants %d: %s has %d series after 50 messages from 50 tenants", tenants, name, n)
 				}
 			}
 			if got := h.sum("claimonce.deliveries"); got != 50 {
-				t.Errorf("Tenants %d: %v deliveries, want 50", tenants, got)
+				t.Errorf("MaxTenants %d: got %v deliveries, want 50", tenants, got)
 			}
 		})
 	}
@@ -187,7 +187,7 @@ func TestCountingAllocatesLittle(t *testing.T) {
 		cfg.Observe(ctx, event)
 	})
 	if got > 4 {
-		t.Errorf("a delivery's claim and end cost %v allocations, want at most 4", got)
+		t.Errorf("observing one claim and one delivery took %v allocations, want at most 4", got)
 	}
 }
 
@@ -225,11 +225,11 @@ func TestRoundsOfALoopAreNoLabels(t *testing.T) {
 			})
 		}, consumer.Config{Recovery: looksUpInVain()})
 		if h.sum("claimonce.reconcile.records") == 0 {
-			t.Error("got no lookup by the reconciler, want some")
+			t.Error("the reconciler made no lookups, want at least one")
 		}
 		for _, s := range h.collect() {
 			if labels := s.labels.Encoded(attribute.DefaultEncoder()); strings.Contains(labels, "inv_17") {
-				t.Errorf("%s has the labels %s, want none with the round", s.name, labels)
+				t.Errorf("%s has labels %s, want none that contain the invoice ID", s.name, labels)
 			}
 		}
 	})
@@ -356,7 +356,7 @@ func TestUnknownTypesShareOneLabel(t *testing.T) {
 		}
 		want := []string{"(no route)", "mail", "refund"}
 		if got := slices.Sorted(maps.Keys(seen)); !slices.Equal(got, want) {
-			t.Errorf("got the operations %q, want %q", got, want)
+			t.Errorf("got operations %q, want %q", got, want)
 		}
 	})
 }

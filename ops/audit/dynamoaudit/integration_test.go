@@ -84,7 +84,7 @@ func TestIntegrationTrailInATable(t *testing.T) {
 	}
 	// Dynalite can describe a table's TTL setting but cannot enable TTL.
 	if err := table.Check(t.Context()); (err != nil) == ttl {
-		t.Errorf("a server with TTL: %v, and Check says %v", ttl, err)
+		t.Errorf("server supports TTL = %v, but Check returned %v", ttl, err)
 	}
 }
 

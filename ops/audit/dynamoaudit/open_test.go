@@ -60,7 +60,7 @@ func TestOpenUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the e
 			table, err := dynamoaudit.Open(t.Context(), "audit", dynamoaudit.Config{Retention: dynamoaudit.KeepForever},
 				c.opts...)
 			if err != nil || server.CallCount("") != 1 || server.CallCount("DescribeTable") != 1 {
-				t.Fatalf("got %v, by %d calls", err, server.CallCount(""))
+				t.Fatalf("got %v after %d calls, want nil after one DescribeTable call", err, server.CallCount(""))
 			}
 			if err := table.Append(t.Context(), audittest.SampleEntries(audittest.NthOperationKey(1), 3)); err != nil {
 				t.Fatal(err)
@@ -68,7 +68,7 @@ func TestOpenUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the e
 			got, err := audit.History(t.Context(), table, audittest.NthOperationKey(1))
 			audittest.WantEntriesInOrder(t, got, err, 3)
 			if item, ok := server.Items("audit")[0]["expires_at"]; ok {
-				t.Errorf("the settings are lost: expires_at is %v", item)
+				t.Errorf("Open ignored KeepForever: expires_at is %v", item)
 			}
 		})
 	}
@@ -109,7 +109,7 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 			[]string{"table audit", "no region: set AWS_REGION"},
 			true,
 		},
-		"no local region": {local(url, "AWS_REGION"), "audit", dynamoaudit.Config{}, []string{
+		"local endpoint without a region": {local(url, "AWS_REGION"), "audit", dynamoaudit.Config{}, []string{
 			"table audit in region us-east-1",
 		}, true},
 		"no profile": {
@@ -133,11 +133,11 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 			_, err := dynamoaudit.Open(t.Context(), c.table, c.cfg)
 			for _, part := range c.says {
 				if !strings.Contains(fmt.Sprint(err), part) {
-					t.Errorf("got %v\nwant it to say %q", err, part)
+					t.Errorf("got %v\nwant it to contain %q", err, part)
 				}
 			}
 			if errors.Is(err, dedupe.ErrMisconfigured) != c.setup {
-				t.Errorf("got %v, misconfigured: want %v", err, c.setup)
+				t.Errorf("got %v, want errors.Is(err, ErrMisconfigured) = %v", err, c.setup)
 			}
 		})
 	}
@@ -165,6 +165,6 @@ func TestOpenThatIsCanceledDoesNotBlameTheCredentials(t *testing.T) { //nolint:p
 	cancel()
 	_, err := dynamoaudit.Open(ctx, "audit", dynamoaudit.Config{})
 	if !errors.Is(err, context.Canceled) || errors.Is(err, dedupe.ErrMisconfigured) {
-		t.Errorf("got %v, want the context's end and nothing else", err)
+		t.Errorf("got %v, want context.Canceled and not ErrMisconfigured", err)
 	}
 }

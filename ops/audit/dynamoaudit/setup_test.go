@@ -27,22 +27,22 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 		want   []string // substrings expected in the error from Check
 		atOnce bool     // whether Check fails even with KeepForever, which needs no TTL
 	}{
-		"nothing":       {good(), "expires_at", nil, false},
-		"TTL off":       {good(), "", []string{"its TTL is off"}, false},
-		"TTL elsewhere": {good(), "ttl", []string{"its TTL is on the attribute ttl, not expires_at"}, false},
+		"valid table":         {good(), "expires_at", nil, false},
+		"TTL off":             {good(), "", []string{"its TTL is off"}, false},
+		"wrong TTL attribute": {good(), "ttl", []string{"its TTL is on the attribute ttl, not expires_at"}, false},
 		"no sort key": {
 			good()[:2], "expires_at",
 			[]string{"its key is operation (S, HASH), not operation (S, HASH) and entry_at (S, RANGE)"},
 			true,
 		},
-		"another key": {
+		"wrong partition key": {
 			[]string{"id", "S", "entry_at", "S"}, "expires_at", []string{"its key is id (S, HASH)"}, true,
 		},
-		"another type": {
+		"wrong sort key type": {
 			[]string{"operation", "S", "entry_at", "N"}, "expires_at", []string{"entry_at (N, RANGE)"}, true,
 		},
-		"all of it":      {[]string{"id", "S"}, "", []string{"its key is id", "its TTL is off"}, true},
-		"records' table": {[]string{"id", "S"}, "expires_at", []string{"use another table"}, true},
+		"wrong key and TTL off": {[]string{"id", "S"}, "", []string{"its key is id", "its TTL is off"}, true},
+		"records table":         {[]string{"id", "S"}, "expires_at", []string{"use another table"}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -58,7 +58,7 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 			}
 			for _, part := range c.want {
 				if !strings.Contains(fmt.Sprint(err), part) {
-					t.Errorf("got %v\nwant it to say %q", err, part)
+					t.Errorf("got %v\nwant it to contain %q", err, part)
 				}
 			}
 			forever, err := dynamoaudit.New(client, "audit", dynamoaudit.Config{Retention: dynamoaudit.KeepForever})
@@ -66,7 +66,7 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 				t.Fatal(err)
 			}
 			if err := forever.Check(t.Context()); (err != nil) != c.atOnce {
-				t.Errorf("of entries without end: got %v", err)
+				t.Errorf("Check with KeepForever: got %v", err)
 			}
 		})
 	}
@@ -80,11 +80,11 @@ func TestSetupFinishesWhatIsMissingAndChangesNothing(t *testing.T) {
 		want     dynamoaudit.Report
 		problems int
 	}{
-		"no table":        {nil, "", dynamoaudit.Report{Created: true}, 0},
-		"all there":       {good(), "expires_at", dynamoaudit.Report{}, 0},
-		"interrupted":     {good(), "", dynamoaudit.Report{Added: []string{"TTL on expires_at"}}, 0},
-		"TTL elsewhere":   {good(), "ttl", dynamoaudit.Report{}, 1},
-		"somebody else's": {[]string{"id", "S"}, "", dynamoaudit.Report{}, 1},
+		"no table":            {nil, "", dynamoaudit.Report{Created: true}, 0},
+		"already set up":      {good(), "expires_at", dynamoaudit.Report{}, 0},
+		"interrupted":         {good(), "", dynamoaudit.Report{Added: []string{"TTL on expires_at"}}, 0},
+		"wrong TTL attribute": {good(), "ttl", dynamoaudit.Report{}, 1},
+		"unrelated table":     {[]string{"id", "S"}, "", dynamoaudit.Report{}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -103,11 +103,11 @@ func TestSetupFinishesWhatIsMissingAndChangesNothing(t *testing.T) {
 				again, err := dynamoaudit.Setup(t.Context(), client, "audit")
 				if err != nil || again.Created || len(again.Added) > 0 ||
 					len(again.Problems) != c.problems || server.CallCount("UpdateTimeToLive") > 0 {
-					t.Errorf("again: got %+v, %v, want nothing new", again, err)
+					t.Errorf("second Setup: got %+v, %v, want no changes", again, err)
 				}
 				table, err := dynamoaudit.New(client, "audit", dynamoaudit.Config{})
 				if err != nil || (table.Check(t.Context()) == nil) != (c.problems == 0) {
-					t.Errorf("Check does not agree: %v", err)
+					t.Errorf("New failed or Check disagrees with Setup: %v", err)
 				}
 			})
 		})
@@ -130,7 +130,7 @@ func TestMissingTTLIsAWarning(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := table.Check(t.Context()); (err != nil) != (operation == "UpdateTimeToLive") {
-			t.Errorf("without %s: Check says %v", operation, err)
+			t.Errorf("without %s: Check returned %v", operation, err)
 		}
 		if err := table.Append(t.Context(), audittest.SampleEntries(audittest.NthOperationKey(1), 1)); err != nil {
 			t.Errorf("without %s: %v", operation, err)
@@ -179,7 +179,7 @@ func TestSetupWaitsForTheTableAndEndsWithItsContext(t *testing.T) {
 		time.AfterFunc(10*time.Second, remove)
 		rep, err := dynamoaudit.Setup(t.Context(), clientOf(server), "audit")
 		if err != nil || rep.Created || len(rep.Added) != 1 {
-			t.Errorf("got %+v, %v, want the interrupted run to be finished", rep, err)
+			t.Errorf("got %+v, %v, want Setup to finish the interrupted run", rep, err)
 		}
 	})
 }
@@ -189,10 +189,10 @@ func TestBadSettingsAreRejectedTogether(t *testing.T) {
 	_, err := dynamoaudit.New(nil, "", dynamoaudit.Config{Retention: -5})
 	for _, part := range []string{"client is nil", "name is empty", "Retention is -5ns"} {
 		if !strings.Contains(fmt.Sprint(err), part) {
-			t.Errorf("got %v, want it to say %q", err, part)
+			t.Errorf("got %v, want it to contain %q", err, part)
 		}
 	}
 	if _, err := dynamoaudit.Setup(t.Context(), nil, ""); err == nil {
-		t.Error("Setup without a client is no error")
+		t.Error("Setup with a nil client returned no error")
 	}
 }

@@ -37,13 +37,13 @@ func TestHistoryOfOneOperationIsOneQuery(t *testing.T) {
 		server.ResetCalls()
 		audittest.WantHistory(t, table, audittest.NthOperationKey(7))
 		if n := server.CallCount(""); n != 1 {
-			t.Errorf("%d calls", n)
+			t.Errorf("got %d calls, want 1", n)
 		}
 		got, err := audit.History(t.Context(), table, dedupe.Key{
 			Tenant: "other", Operation: "refund", ID: audittest.NthOperationKey(7).ID,
 		})
 		if err != nil || len(got) > 0 {
-			t.Errorf("another tenant's: got %+v, %v", got, err)
+			t.Errorf("history for another tenant: got %+v, %v, want no entries", got, err)
 		}
 	})
 }
@@ -63,7 +63,7 @@ func TestAHistoryOfSeveralPagesIsReadToItsEndInOrder(t *testing.T) {
 	got, err := audit.History(t.Context(), table, audittest.NthOperationKey(1))
 	audittest.WantEntriesInOrder(t, got, err, len(list))
 	if n := server.CallCount("Query"); n < 2 {
-		t.Errorf("%d queries for 1.5 MB", n)
+		t.Errorf("got %d queries for 1.5 MB of entries, want at least 2", n)
 	}
 }
 
@@ -76,10 +76,10 @@ func TestNoAttributeQuotesTheKey(t *testing.T) {
 		Tenant: "acme", Operation: "refund", ID: audittest.NthOperationKey(1).Hash(),
 	}.StoreID()
 	if v, ok := it["operation"].(*types.AttributeValueMemberS); !ok || v.Value != id {
-		t.Errorf("got the partition %+v, want %s", it["operation"], id)
+		t.Errorf("got partition key %+v, want %s", it["operation"], id)
 	}
 	if strings.Contains(fmt.Sprint(it["operation"], it["entry_at"], it["entry"]), "jane") {
-		t.Errorf("the item shows the key: %v", it)
+		t.Errorf("the item contains the raw key: %v", it)
 	}
 }
 
@@ -106,7 +106,7 @@ func TestCopiesOfOutcomesAreSpreadAndExpireEarly(t *testing.T) {
 	got, more, err := table.Outcomes(t.Context(), time.Time{}, 512)
 	audittest.WantEntriesInOrder(t, got, err, len(list))
 	if more || server.CallCount("") != 16 || server.CallCount("Query") != 16 {
-		t.Errorf("got more %v and %d calls, want 16 queries", more, server.CallCount(""))
+		t.Errorf("got more=%v after %d calls, want more=false after 16 queries", more, server.CallCount(""))
 	}
 	if n := server.DeleteExpired(list[0].Time.Add(49 * time.Hour)); n != len(list) {
 		t.Errorf("got %d expired items, want the %d copies", n, len(list))
@@ -115,7 +115,7 @@ func TestCopiesOfOutcomesAreSpreadAndExpireEarly(t *testing.T) {
 	audittest.WantEntriesInOrder(t, got, err, len(list))
 	server.Inject(awstest.FailBefore("Query", 400, "AccessDeniedException").Once())
 	if _, _, err := table.Outcomes(t.Context(), time.Time{}, 512); !errors.Is(err, dedupe.ErrMisconfigured) {
-		t.Errorf("one query fails: got %v, want ErrMisconfigured", err)
+		t.Errorf("with one failing query: got %v, want ErrMisconfigured", err)
 	}
 }
 
@@ -152,14 +152,14 @@ func TestExpiryIsInWholeSecondsAndNeverTooEarly(t *testing.T) {
 		retention time.Duration
 		want      time.Time // zero if the entry never expires
 	}{
-		"default":             {noon, 0, noon.AddDate(0, 0, 400)},
-		"whole":               {noon, time.Hour, noon.Add(time.Hour)},
-		"within a second":     {noon.Add(1), time.Hour, noon.Add(time.Hour + time.Second)},
-		"end of a second":     {noon.Add(time.Second - 1), time.Hour, noon.Add(time.Hour + time.Second)},
-		"part of a second":    {noon, time.Hour + time.Millisecond, noon.Add(time.Hour + time.Second)},
-		"together whole":      {noon.Add(time.Second / 2), 2*time.Hour - time.Second/2, noon.Add(2 * time.Hour)},
-		"as long as there is": {noon, 1<<63 - 1, noon.Add(1<<63 - 1).Truncate(time.Second).Add(time.Second)},
-		"forever":             {noon, dynamoaudit.KeepForever, time.Time{}},
+		"default":              {noon, 0, noon.AddDate(0, 0, 400)},
+		"whole second":         {noon, time.Hour, noon.Add(time.Hour)},
+		"start of a second":    {noon.Add(1), time.Hour, noon.Add(time.Hour + time.Second)},
+		"end of a second":      {noon.Add(time.Second - 1), time.Hour, noon.Add(time.Hour + time.Second)},
+		"fractional retention": {noon, time.Hour + time.Millisecond, noon.Add(time.Hour + time.Second)},
+		"fractions add up":     {noon.Add(time.Second / 2), 2*time.Hour - time.Second/2, noon.Add(2 * time.Hour)},
+		"maximum retention":    {noon, 1<<63 - 1, noon.Add(1<<63 - 1).Truncate(time.Second).Add(time.Second)},
+		"forever":              {noon, dynamoaudit.KeepForever, time.Time{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -174,7 +174,7 @@ func TestExpiryIsInWholeSecondsAndNeverTooEarly(t *testing.T) {
 			got := item(t, client)["expires_at"]
 			if c.want.IsZero() {
 				if got != nil || server.DeleteExpired(noon.AddDate(1000, 0, 0)) != 0 {
-					t.Errorf("got %v, want no end", got)
+					t.Errorf("got %v, want no expiry", got)
 				}
 				return
 			}
@@ -183,7 +183,7 @@ func TestExpiryIsInWholeSecondsAndNeverTooEarly(t *testing.T) {
 			}
 			early, late := server.DeleteExpired(c.at.Add(1)), server.DeleteExpired(c.want.Add(time.Second))
 			if early != 0 || late != 1 {
-				t.Errorf("%d expired at once, %d at the end", early, late)
+				t.Errorf("%d items expired immediately and %d after the retention period, want 0 and 1", early, late)
 			}
 		})
 	}
@@ -210,7 +210,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 				audittest.SampleEntries(audittest.NthOperationKey(1), 1)), read} {
 				for _, part := range []string{c.says, "table audit in region eu-central-1"} {
 					if err == nil || !strings.Contains(err.Error(), part) {
-						t.Errorf("%s: got %v, want it to say %q", code, err, part)
+						t.Errorf("%s: got %v, want it to contain %q", code, err, part)
 					}
 				}
 				if errors.Is(err, dedupe.ErrMisconfigured) != (c.is != nil) || errors.Is(err, audit.ErrRejected) {
@@ -227,9 +227,9 @@ func TestAnEntryThatCanNeverBeKeptIsRejected(t *testing.T) {
 	t.Parallel()
 	table := made(t, clientOf(awstest.New()), dynamoaudit.Config{})
 	for name, change := range map[string]func(*audit.Entry){
-		"item":     func(e *audit.Entry) { e.Reason = strings.Repeat("x", 500<<10) },
-		"no JSON":  func(e *audit.Entry) { e.Time = time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC) },
-		"sort key": func(e *audit.Entry) { e.ID = strings.Repeat("x", 2000) },
+		"item too large":    func(e *audit.Entry) { e.Reason = strings.Repeat("x", 500<<10) },
+		"unencodable time":  func(e *audit.Entry) { e.Time = time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC) },
+		"sort key too long": func(e *audit.Entry) { e.ID = strings.Repeat("x", 2000) },
 	} {
 		list := audittest.SampleEntries(audittest.NthOperationKey(1), 3)
 		change(&list[1])
@@ -311,10 +311,10 @@ func TestACorruptItemHidesNoOtherEntry(t *testing.T) {
 		}
 		got, err := audit.History(t.Context(), table, audittest.NthOperationKey(1))
 		if err != nil || len(got) != 3 || got[1].Event != audit.EventDropped || !got[1].Time.Equal(list[1].Time) {
-			t.Errorf("got the history %+v, %v, want a marker between two entries", got, err)
+			t.Errorf("got history %+v, %v, want a marker between two entries", got, err)
 		}
 		if got, more, err := table.Outcomes(t.Context(), time.Time{}, 512); err != nil || len(got) != 2 || more {
-			t.Errorf("got the outcomes %+v, %v, %v, want the two good ones", got, more, err)
+			t.Errorf("got outcomes %+v, %v, %v, want the two valid entries", got, more, err)
 		}
 	}
 }
@@ -389,7 +389,7 @@ func TestWhatIsLeftUnprocessedIsWrittenAgainAfterAPause(t *testing.T) {
 			t.Errorf("took %v", took)
 		}
 		if want := []int{25, 15, 15, 15, 15, 15, 15, 15, 3, 5}; !slices.Equal(server.calls, want) {
-			t.Fatalf("calls with %v entries, want %v", server.calls, want)
+			t.Fatalf("got batch sizes %v, want %v", server.calls, want)
 		}
 		got, err := audit.History(t.Context(), table, audittest.NthOperationKey(1))
 		audittest.WantEntriesInOrder(t, got, err, 30)
