@@ -46,12 +46,7 @@ func childMake() int {
 	out := bufio.NewWriter(os.Stdout)
 	for _, maker := range makers() {
 		for range 1000 {
-			key, err := maker.make()
-			if err != nil {
-				fmt.Fprintln(os.Stderr, err)
-				return 1
-			}
-			fmt.Fprintln(out, key)
+			fmt.Fprintln(out, maker.make())
 		}
 	}
 	if out.Flush() != nil {
