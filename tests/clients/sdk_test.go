@@ -68,7 +68,7 @@ func TestStripePaysOnce(t *testing.T) {
 	}
 }
 
-// stripe-go takes any JSON object with the status 200 for a refund.
+// stripe-go treats any JSON object that arrives with status 200 as a successful refund.
 func TestStatusPageBehindARedirectIsNoStripeRefund(t *testing.T) {
 	t.Parallel()
 	onBothProtocols(t, "302", func(t *testing.T, protocol int) {
@@ -84,7 +84,7 @@ func TestStatusPageBehindARedirectIsNoStripeRefund(t *testing.T) {
 	})
 }
 
-// docs/providers.md advises this client. With http.ErrUseLastResponse, stripe-go would report a success.
+// docs/providers.md recommends a CheckRedirect that returns a custom error. If it returned http.ErrUseLastResponse, stripe-go would report the redirect as a success.
 func TestRejectedRedirectIsNoStripeRefund(t *testing.T) {
 	t.Parallel()
 	b := newBank(t, 1, status(302, "Location", "/maintenance"))
@@ -101,7 +101,7 @@ func TestRejectedRedirectIsNoStripeRefund(t *testing.T) {
 	b.want(t, got, unknown, 1)
 }
 
-// docs/providers.md advises this way to log in with x/oauth2.
+// docs/providers.md recommends fetching the x/oauth2 token explicitly, as this test does.
 func TestFailedOAuthLoginProvesThatNothingWasSent(t *testing.T) {
 	t.Parallel()
 	b := newBank(t, 1, nil)
@@ -113,7 +113,7 @@ func TestFailedOAuthLoginProvesThatNothingWasSent(t *testing.T) {
 		if err != nil {
 			return "", dedupe.Unavailable(dedupe.NotCommitted(err))
 		}
-		cached.Store(token) // an atomic.Pointer that all steps share
+		cached.Store(token) // All steps share the cached token.
 		return "id", post(ctx, b.Client(), b.URL)
 	}
 	for _, c := range []struct {
@@ -136,7 +136,7 @@ func TestFailedOAuthLoginProvesThatNothingWasSent(t *testing.T) {
 	}
 }
 
-// A client of x/oauth2 fetches its tokens with the context that it was made with.
+// An x/oauth2 client fetches tokens with the context that it was created with, not with the request's context.
 func TestOAuthTokenFromTheProvidersHost(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -160,7 +160,8 @@ func TestOAuthTokenFromTheProvidersHost(t *testing.T) {
 	}
 }
 
-// Without an AuthStyle, x/oauth2 first sends its secret in a header, and then in the form.
+// Unless AuthStyle is set, x/oauth2 sends the client secret in a header first and, if that fails, retries with the
+// secret in the form body.
 func TestOAuthProbesItsStyleAtAnotherHost(t *testing.T) {
 	t.Parallel()
 	same := func(step context.Context) context.Context { return step }
@@ -192,7 +193,8 @@ func TestOAuthProbesItsStyleAtAnotherHost(t *testing.T) {
 	}
 }
 
-// A digestTransport responds to a challenge, and keeps it for later requests, as github.com/icholy/digest does.
+// A digestTransport answers a digest authentication challenge and caches it for later requests, as
+// github.com/icholy/digest does.
 type digestTransport struct {
 	next      http.RoundTripper
 	challenge string
@@ -244,7 +246,8 @@ func TestDigestChallengeMustBeFetchedWithReadOnly(t *testing.T) {
 	}
 }
 
-// The guide names these gaps. If one closes, change the guide.
+// These are known gaps in the protection against hidden HTTP retries. If you close one that docs/providers.md
+// describes, update the guide.
 func TestWhatIsNotProtected(t *testing.T) {
 	t.Parallel()
 	for name, contextOf := range map[string]func(step context.Context) context.Context{

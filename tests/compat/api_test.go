@@ -19,33 +19,35 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write api.txt anew")
 
-// The comment of each public package has one of these sentences.
+// The doc comment of every public package must contain exactly one of these sentences.
 const (
 	promised     = "This package's API is promised: it changes only as docs/upgrading.md allows."
 	notPromised  = "This package's API is not promised: any release may change it."
 	partPromised = "Only a part of this package's API is promised: see docs/upgrading.md."
 )
 
-// promisedParts match the lines that applications need of these packages. Applications only pass the interfaces of the
-// two contracts along, so their methods are left out. The errors of package outcome are promised in dedupe, but the
-// fields of their types can be pinned only where they are declared.
+// promisedParts maps each partly promised package to a pattern that matches the declarations that applications need.
+// The methods of the store and queue interfaces are excluded because applications only pass those interfaces around.
+// The errors of package outcome are promised through package dedupe, but their struct fields can be pinned only in the
+// package that declares them.
 var promisedParts = map[string]*regexp.Regexp{
 	"dedupe/outcome": regexp.MustCompile(`^const |^(type |method \()(Outcome|Incident)\b|^type \w+Error struct`),
 	"store": regexp.MustCompile(`^(type |method \(\*?)(Key|Result|ReplayMode|OutboxMessage|OutboxBatch|State)\b` +
 		`|^const (Replay|Omitted|Max)|^var Err|^type (Store|Sender|Transaction) interface$`),
 	"queue": regexp.MustCompile(`^(type |method \(\*?)(Message|Attribute|Disposition)\b` +
 		`|^const (Default|\w+ Disposition)|^var Err|^type Source interface$` +
-		`|^type Settlement struct($|, (Reason|Detail|Attempts|History) )`), // what explains a dead letter
+		`|^type Settlement struct($|, (Reason|Detail|Attempts|History) )`), // fields that describe a dead letter
 }
 
-// promisedInDedupe matches the errors that stores and sources return, and that applications take from package dedupe.
+// promisedInDedupe matches the errors that stores and sources return but that applications refer to through package
+// dedupe.
 var promisedInDedupe = regexp.MustCompile(`^var Err(Misconfigured|MissingKey|MalformedKey)$`)
 
 // driverMethod matches the methods that only claimonce calls on our own stores, sources and senders.
 var driverMethod = regexp.MustCompile(`^method \(\*?(Store|Source|Sender|SendFunc)\) ` +
 	`(Describe|Load|CompareAndSwap|CompareAndSwapWith|List|Size|Purge|Remove|Strip|Receive|Extend|Settle|Adopt)\(`)
 
-// exceptedName matches the names of promised packages whose comments say that they are not promised.
+// exceptedName matches the declarations in promised packages that are documented as exempt from the promise.
 var exceptedName = regexp.MustCompile(`^(dedupe/outbox: func Stage|store/memstore: method .* All` +
 	`|ops/telemetry: method .* WatchAudit|dedupe: method .* CompleteWith)\(`)
 
@@ -68,7 +70,7 @@ func TestPromisedAPI(t *testing.T) {
 	for _, folder := range slices.Sorted(maps.Keys(packages)) {
 		p := packages[folder]
 		if folder == "." && len(p.names) == 0 {
-			continue // The front page has no API.
+			continue // The root package contains only documentation.
 		}
 		count := func(sentence string) int { return strings.Count(p.comment, sentence) }
 		if count(promised)+count(notPromised)+count(partPromised) != 1 {
@@ -112,7 +114,7 @@ func TestPromisedNamesNeedOnlyPromisedTypes(t *testing.T) {
 	for folder := range publicPackages(t) {
 		ours[path.Base(folder)] = true
 	}
-	delete(ours, "sqs") // In a declaration, that is the SDK's package.
+	delete(ours, "sqs") // In our declarations, the qualifier sqs refers to the AWS SDK's package.
 	qualifiedName := regexp.MustCompile(`\b([a-z]\w*)\.([A-Z]\w*)`)
 	for line := range strings.Lines(string(list)) {
 		for _, m := range qualifiedName.FindAllStringSubmatch(line, -1) {
@@ -130,7 +132,7 @@ type publicPackage struct {
 	sources []string
 }
 
-// publicPackages parses the packages that users can import, by folder.
+// publicPackages parses the packages that users can import and returns them keyed by directory.
 func publicPackages(t *testing.T) map[string]publicPackage {
 	t.Helper()
 	packages, root := map[string]publicPackage{}, os.DirFS("../..")
@@ -186,7 +188,7 @@ func names(file *ast.File) (list []string) {
 }
 
 func declared(d *ast.GenDecl) (list []string) {
-	kind := "" // A constant without a value repeats the type of the one before.
+	kind := "" // A constant without a value inherits the type of the previous constant.
 	for _, spec := range d.Specs {
 		switch s := spec.(type) {
 		case *ast.TypeSpec:
@@ -244,7 +246,7 @@ func typeParams(list *ast.FieldList) string {
 	return "[" + strings.Trim(types.ExprString(&ast.FuncType{Params: list})[len("func"):], "()") + "]"
 }
 
-// text prints a type without the names of parameters, because no caller depends on them.
+// text formats a type without parameter names, because no caller depends on them.
 func text(e ast.Expr) string {
 	if e == nil {
 		return ""

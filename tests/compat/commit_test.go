@@ -10,14 +10,14 @@ import (
 	"github.com/claimonce/claimonce/internal/broker/offsets"
 )
 
-// A commit is the state of a Kafka partition, and the metadata that version 0.1 committed for it.
+// A commit holds the state of a Kafka partition and the metadata that version 0.1 committed for it.
 type commit struct {
-	Name, TopicID string // The id has 16 bytes.
+	Name, TopicID string // TopicID is 16 bytes long.
 	Offset        int64  // the committed offset
 	Epoch         int32  // the leader epoch of all records
-	Records       int64  // how many were read, from Offset on
+	Records       int64  // number of records read, starting at Offset
 
-	// These name records by their distance from Offset.
+	// These fields identify records by their position relative to Offset.
 	Open   []int64
 	Copied []int64
 	Due    map[int64]time.Time
@@ -30,7 +30,8 @@ const metadataLimit = 4096
 
 func (c commit) topic() [16]byte { return [16]byte([]byte(c.TopicID)) }
 
-// resume reads metadata as the partition's next owner does, and returns what it would deliver, and when.
+// resume decodes metadata as the partition's next owner would. It returns the records that would be delivered and the
+// due times of those that are delayed.
 func (c commit) resume(metadata string) (delivered []int64, due map[int64]time.Time) {
 	finished, delays := offsets.DecodeMetadata(metadata, c.topic(), c.Offset)
 	tracker := offsets.New(c.Offset, finished)
@@ -46,7 +47,7 @@ func (c commit) resume(metadata string) (delivered []int64, due map[int64]time.T
 	return delivered, due
 }
 
-// A reader that took an open record for a finished one would lose it.
+// If a later version misread an unfinished record as finished, the record would be lost.
 func TestCommitsOfVersion01AreRead(t *testing.T) {
 	t.Parallel()
 	for _, c := range read[[]commit](t, "commits.json") {
@@ -57,8 +58,8 @@ func TestCommitsOfVersion01AreRead(t *testing.T) {
 	}
 }
 
-// During a rolling deploy, version 0.1 reads what a later version has committed.
-// To write something else, give the format a new version, and pin that in a new folder.
+// During a rolling deploy, version 0.1 reads the metadata that later versions commit. To change the encoding, increment
+// the format version and pin the new format in a new directory.
 func TestCommitsAreWrittenAsInVersion01(t *testing.T) {
 	t.Parallel()
 	for _, c := range read[[]commit](t, "commits.json") {
@@ -81,7 +82,7 @@ func TestCommitsAreWrittenAsInVersion01(t *testing.T) {
 	}
 }
 
-// After a rollback, a worker meets a format that it doesn't know. It may hold the same bytes with another meaning.
+// After a rollback, a worker may find metadata in a newer format, in which the same bytes could mean something else.
 func TestCommitOfAnUnknownVersionSkipsAndDelaysNothing(t *testing.T) {
 	t.Parallel()
 	for _, c := range read[[]commit](t, "commits.json") {

@@ -19,9 +19,9 @@ import (
 
 const configurationPage = "../../docs/configuration.md"
 
-// notConfiguration lists the structs that have defaults, but configure no part of an application.
+// notConfiguration lists the structs that have defaults but are not part of an application's configuration.
 var notConfiguration = []string{
-	// arguments of one call
+	// per-call arguments
 	"admin.BatchOptions", "admin.ExhaustedFilter", "admin.KeyList", "compare.Statement", "store.OutboxMessage",
 	// test kits
 	"adaptertest.Harness", "storetest.Harness", "awstest.Fault",
@@ -43,10 +43,10 @@ type setting struct {
 	name, goType string
 	defaultValue string // empty if the comment states none
 	purpose      string // the comment's first paragraph, without the default
-	hasMore      bool   // The comment says more than the purpose and the default.
+	hasMore      bool   // whether the comment contains more than the purpose and the default
 }
 
-// It is not parallel, because with -rewrite it writes the page that other tests read.
+// This test is not parallel because, with -rewrite, it writes a page that other tests read.
 func TestConfigurationPageListsEverySetting(t *testing.T) {
 	structs, page := configStructs(t), readFile(t, configurationPage)
 	for name, settings := range structs {
@@ -75,7 +75,8 @@ func TestConfigurationPageListsEverySetting(t *testing.T) {
 	}
 }
 
-// configStructs finds the public structs that are named like a config, or have a field with a default.
+// configStructs returns the settings of every public struct that has a field with a documented default, or whose name
+// ends in Config or Options.
 func configStructs(t *testing.T) map[string][]setting {
 	t.Helper()
 	structs := map[string][]setting{}
@@ -99,7 +100,7 @@ func configStructs(t *testing.T) map[string][]setting {
 	return structs
 }
 
-// settingsOf leaves out an embedded struct, which gets a table of its own.
+// settingsOf returns the settings of a struct type. It skips embedded structs, which get their own tables.
 func settingsOf(spec *ast.TypeSpec) (settings []setting) {
 	declared, ok := spec.Type.(*ast.StructType)
 	if !ok {

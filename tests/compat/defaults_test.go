@@ -27,9 +27,10 @@ import (
 	"github.com/claimonce/claimonce/store/s3blob"
 )
 
-// computedDefaults holds the prefixes of the settings whose defaults no constructor stores.
+// computedDefaults lists, by name prefix, the settings whose defaults are computed on use rather than stored by a
+// constructor.
 var computedDefaults = []string{
-	"retryhttp.Transport.",          // filled in for each request; a test in that package compares them
+	"retryhttp.Transport.",          // applied per request and checked by a test in that package
 	"reconcile.Config.ScanInterval", // depends on the table's size
 	"ratelimit.Config.Burst",        // depends on the tenant's rate
 }
@@ -54,8 +55,8 @@ func TestDocumentedDefaultsAreApplied(t *testing.T) {
 	}
 }
 
-// appliedDefaults builds each component with only its required settings, and returns the config that it works with.
-// specialCases has the settings that are kept elsewhere, or that have a second default.
+// appliedDefaults builds each component with only its required settings and returns the effective configs. specialCases
+// holds the values of settings that are stored outside their config or have two defaults.
 func appliedDefaults(t *testing.T) (configs map[string]reflect.Value, specialCases map[string][]int64) {
 	t.Helper()
 	brokers, source := []string{"127.0.0.1:1"}, sqs.Queue("http://127.0.0.1:1/000000000000/mail")
@@ -99,8 +100,8 @@ func appliedDefaults(t *testing.T) (configs map[string]reflect.Value, specialCas
 	}
 }
 
-// fieldAt follows field names, through pointers and the first element of slices. It reads unexported fields, so that
-// the API needs no accessors for this test. It returns the zero Value if there is no such field.
+// fieldAt returns the field at a dotted path, or the zero Value if there is none. It dereferences pointers and takes
+// the first element of slices. It also reads unexported fields, so that the API needs no accessors just for this test.
 func fieldAt(v reflect.Value, path string) reflect.Value {
 	for name := range strings.SplitSeq(path, ".") {
 		if !v.IsValid() {
@@ -128,7 +129,8 @@ var (
 )
 
 // parseQuantities returns the numbers in a text, with durations in nanoseconds and sizes in bytes. Only the first word
-// may be a number in letters, as in "one hour". Later ones explain, as in "50, which takes about five hours".
+// may be a spelled-out number, as in "one hour". Later ones are ignored because they are only commentary, as in "50,
+// which takes about five hours".
 func parseQuantities(text string) (values []int64) {
 	first, rest, _ := strings.Cut(strings.ReplaceAll(text, ",", ""), " ")
 	if i := slices.Index(numberWords, first); i >= 0 {

@@ -36,14 +36,15 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A delivery is a message or a request. Want lists what version 0.1 derived from it.
+// A delivery is a test case for one message or request. Want lists the IDs and other values that version 0.1 derived
+// from it.
 type delivery struct {
 	Name, Via, Settings string
 	To, Body            string // To is a queue, a topic or a URL.
 	Headers             map[string]string
 	Step                string   // the name of the handler's step; the default is "pay"
-	Owner               string   // of the record that a dead letter names
-	Responses           []string // of the provider, before it accepts
+	Owner               string   // lease owner of the record that the dead letter refers to
+	Responses           []string // failures that the provider returns before it succeeds
 	Want                []string
 
 	got     []string
@@ -66,7 +67,7 @@ func TestDeliveriesOfVersion01KeepTheirIDs(t *testing.T) {
 
 func (d *delivery) deliver(t *testing.T) {
 	d.records = memstore.New()
-	time.Sleep(time.Hour) // A dead letter that has lost its age then shows another time.
+	time.Sleep(time.Hour) // Advance the clock to expose a dead letter that loses its original send time.
 	map[string]func(*testing.T){
 		"sqs": d.viaSQS, "kafka": d.viaKafka, "http": d.viaHTTP, "do": d.viaDo, "producer": d.viaProducer,
 		"record": d.viaRecord,
@@ -150,7 +151,7 @@ func (d *delivery) viaDo(t *testing.T) {
 	void := reconcile.Void(time.Minute, reconcile.Step("pay",
 		func(context.Context, reconcile.Query) (string, bool, error) { return "", false, nil }))
 	for range 2*len(d.Responses) + 1 {
-		_, _ = dedupe.Do(t.Context(), client, key, []byte(d.Body), void, d.pay) // The noted keys show any failure.
+		_, _ = dedupe.Do(t.Context(), client, key, []byte(d.Body), void, d.pay) // Any failure shows up in d.got.
 		time.Sleep(time.Hour)
 	}
 }
@@ -223,7 +224,7 @@ func (d *delivery) viaKafka(t *testing.T) {
 	d.consume(t, kafka.Topic("work", cfg))
 }
 
-// redrive reads a dead letter as the tools do, and sends it back.
+// redrive reads a dead letter the way the operator tools do and sends it back to the work queue.
 func (d *delivery) redrive(
 	t *testing.T, dead queue.Source, send func(context.Context, *queue.Message, string) error, to string,
 ) {
@@ -240,7 +241,7 @@ func (d *delivery) redrive(
 		if m.DecodeErr != nil {
 			d.notef("must not run")
 		}
-		for _, earlier := range id.MessageIDs { // A redriven message takes its first id back only if that has a record.
+		for _, earlier := range id.MessageIDs { // A redriven message regains its original ID only if that ID has a record.
 			client, key := d.open(t)
 			key.ID = earlier
 			_, _ = dedupe.Do(t.Context(), client, key, m.Body, dedupe.SameKey(24*time.Hour),

@@ -28,20 +28,20 @@ import (
 	"github.com/claimonce/claimonce/store/s3blob"
 )
 
-// uncheckedDurations holds the prefixes of the public durations that need no check of their unit.
+// uncheckedDurations lists, by name prefix, the public durations that need no check for a missing time unit.
 var uncheckedDurations = []string{
-	// claimonce reports these.
+	// These are outputs of claimonce, not settings.
 	"consumer.Event.", "consumer.TenantLimiter.", "dedupe.Transition.", "dedupe.Reply.", "dedupe/outcome.",
 	"dedupe/reconcile.Event.", "ops/audit.Entry.", "ops/admin.Plan.", "queue.Settlement.", "store.Record.",
 	"ops/compare.ScanProgress.", "store.Recovery.",
 	// Adapters and tests set these.
 	"queue.Capabilities.", "store.Capabilities.", "ops/admin.Redriver.", "adapters/adaptertest.", "localstack/awstest.",
 	"queue.Message.",
-	// A tiny value fails the test, with a message that shows it.
+	// A tiny value fails the user's test with a message that includes the value.
 	"localstack/localtest.Stack.Timeout",
-	// Callers may compute these from a deadline. A tiny value means no wait, or the usual back-off.
+	// Callers may compute these from a deadline. A tiny value means no wait, or the default backoff.
 	"dedupe.Wait", "dedupe.RetryAfter",
-	// It logs the error of Sweep.
+	// RunSweeper passes the duration to Sweep and logs the resulting error.
 	"store/postgres/pgaudit.Table.RunSweeper",
 }
 
@@ -57,7 +57,7 @@ func newWorkerWith(change func(*consumer.Config)) error {
 	return errorOf(consumer.New(cfg))
 }
 
-// setLongDurations sets each duration to d that can be a day, and returns the errors.
+// setLongDurations tries d in every duration that can be as long as a day, and returns the errors by name.
 func setLongDurations(ctx context.Context, d time.Duration) map[string]error {
 	find := func(context.Context, reconcile.Query) (string, bool, error) { return "", false, nil }
 	under := func(r dedupe.Recovery) error { return newWorkerWith(func(c *consumer.Config) { c.Recovery = r }) }
@@ -88,7 +88,7 @@ func setLongDurations(ctx context.Context, d time.Duration) map[string]error {
 	}
 }
 
-// setShortDurations does the same for the durations that can be a few milliseconds.
+// setShortDurations is like setLongDurations for durations that can be as short as a few milliseconds.
 func setShortDurations(ctx context.Context, d time.Duration) map[string]error {
 	send := func(t *retryhttp.Transport) error {
 		req := httptest.NewRequestWithContext(ctx, http.MethodPost, "http://127.0.0.1:1", http.NoBody)
@@ -138,7 +138,7 @@ func TestEveryPublicDurationRejectsANumberWithoutAUnit(t *testing.T) {
 			}
 		}
 	}
-	// It finds the name of a function, or of a type and its field or method.
+	// The pattern captures the name of a function, or of a type and its field or method.
 	named := regexp.MustCompile(`^(?:func|type|method) \(?\*?(\w+)(?:\[.*?\])?(?:(?:\)| struct,| interface,) (\w+))?`)
 	for folder, p := range publicPackages(t) {
 		for _, declaration := range p.names {

@@ -33,7 +33,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/pgaudit"
 )
 
-// Version 0.1 put a sealed result into a blob, and could not send its two sealed messages.
+// In the pinned data, version 0.1 stored a sealed result in a blob and left two sealed outbox messages unsent.
 func TestSealedBodiesOfVersion01Open(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -65,7 +65,8 @@ func TestSealedBodiesOfVersion01Open(t *testing.T) {
 	})
 }
 
-// The first entry has every field. The second marks a gap. The third terminates another operation.
+// The first pinned entry sets every field, the second marks a gap in the audit trail, and the third records the
+// termination of a different operation.
 func TestAuditEntriesOfVersion01AreFound(t *testing.T) {
 	t.Parallel()
 	ctx, lines := t.Context(), strings.Split(string(file(t, "audit.jsonl")), "\n")
@@ -92,7 +93,7 @@ func TestAuditEntriesOfVersion01AreFound(t *testing.T) {
 	want(lines[2])(audit.History(ctx, table, dedupe.Key{Operation: "payout", ID: "p-1"}))
 }
 
-// A database that has run a migration never runs it again, so a change of its file would reach only new databases.
+// A migration runs only once per database, so editing its file would affect only new databases.
 // Some tools also reject a file whose checksum has changed, so even the comments are pinned.
 func TestShippedMigrationsNeverChange(t *testing.T) {
 	t.Parallel()
@@ -157,7 +158,7 @@ func payout(
 			if err == nil {
 				_, err = dedupe.Step(ctx, op, "transfer", provider)
 			}
-			return strings.Repeat(hold, 1000), err // It is long enough to be compressed.
+			return strings.Repeat(hold, 1000), err // The result is long enough to be compressed.
 		}, dedupe.Labels(map[string]string{"account": "17"}))
 }
 
@@ -182,7 +183,7 @@ func newClient(t *testing.T, items []json.RawMessage, cfg dedupe.Config) *dedupe
 	return deduper
 }
 
-// put bypasses the store, so that items arrive as they were written.
+// put writes items directly to the table, bypassing the store, so that they keep their original encoding.
 func put(t *testing.T, server *awstest.Server, table string, items []json.RawMessage) {
 	t.Helper()
 	for _, item := range items {

@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// If a default group changes, an upgraded reconciler skips the unknown outcomes of the previous version.
+// If a default group changes, an upgraded reconciler skips the unknown outcomes left by the previous version.
 func TestReconcileGroupsOfVersion01StayTheSame(t *testing.T) {
 	t.Parallel()
 	var noTenant consumer.TenantSource
@@ -60,7 +60,8 @@ func defaultReconcileGroup(t *testing.T, source queue.Source, tenant consumer.Te
 	return engine.FromClient(c.Dedupe()).Config().ReconcileGroup
 }
 
-// During a deploy, two versions read each other's records, so each marker must be both written and recognized.
+// During a deploy, two versions read each other's records, so the current version must both write and recognize the
+// markers of version 0.1.
 func TestMarkersOfVersion01StayTheSame(t *testing.T) {
 	t.Parallel()
 	pinned := read[struct{ DecodeError, UnverifiedOperator string }](t, "markers.json")

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// A user cannot look up an internal or unexported name, and so cannot see its fields and methods.
+// Users cannot look up the documentation of an internal or unexported type, so they cannot see its fields and methods.
 func TestPublicDeclarationsNameNothingHidden(t *testing.T) {
 	t.Parallel()
 	for folder, p := range publicPackages(t) {
@@ -86,7 +86,7 @@ func typeSpecs(file *ast.File) (specs []*ast.TypeSpec) {
 	return specs
 }
 
-// internalImports returns the names under which a file knows internal packages.
+// internalImports returns the names under which a file imports internal packages.
 func internalImports(file *ast.File) map[string]bool {
 	internal := map[string]bool{}
 	for _, spec := range file.Imports {
@@ -106,7 +106,8 @@ type search struct {
 	found                []string
 }
 
-// embeddedInterfaces must run before [ast.FileExports], which drops them although their methods stay public.
+// embeddedInterfaces checks the interfaces that an exported interface embeds. It must run before [ast.FileExports],
+// which removes the unexported ones even though their methods remain public.
 func (s *search) embeddedInterfaces(spec *ast.TypeSpec) {
 	declared, ok := spec.Type.(*ast.InterfaceType)
 	if !ok || !spec.Name.IsExported() {
@@ -125,7 +126,7 @@ func (s *search) visit(node ast.Node) (descend bool) {
 		return false
 	case *ast.FuncDecl:
 		return n.Recv == nil || ast.IsExported(strings.TrimPrefix(text(n.Recv.List[0].Type), "*"))
-	case *ast.Field: // The name of a parameter may be that of a type too.
+	case *ast.Field: // Inspect only the type, because a parameter may share its name with an unexported type.
 		ast.Inspect(n.Type, s.visit)
 		return false
 	case *ast.SelectorExpr:

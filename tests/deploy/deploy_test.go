@@ -11,7 +11,8 @@ import (
 	"testing"
 )
 
-// The parts share one deployment, because an apply takes minutes: the provider waits for AWS to become consistent.
+// The subtests share one deployment because terraform apply takes minutes while the provider waits for AWS to become
+// consistent.
 func TestModuleDeploysAndItsPoliciesHold(t *testing.T) {
 	d := newDeployment(t)
 	out := d.terraform(t, "apply", "-auto-approve")
@@ -70,7 +71,7 @@ func (d *deployment) noDrift(t *testing.T) {
 	}
 }
 
-// docs/restore.md disables the schedule, and relies on an apply to enable it again.
+// The procedure in docs/restore.md disables the schedule and relies on terraform apply to enable it again.
 func (d *deployment) schedule(t *testing.T) {
 	const schedule = `{"Name": "claimonce-mail-reconcile"}`
 	must(d.call(t.Context(), admin, "events:DisableRule", schedule))
@@ -82,11 +83,11 @@ func (d *deployment) schedule(t *testing.T) {
 	}
 }
 
-// The provider replaces a table or an index whose warm throughput is above the one that it is given.
+// The Terraform provider replaces a table or index if its actual warm throughput exceeds the configured value.
 func (d *deployment) warmThroughput(t *testing.T) {
 	ids := d.wantWarmWrites(t, 15000)
 
-	// DynamoDB does this by itself when the traffic grows.
+	// Raise the warm throughput, as DynamoDB does automatically when traffic grows.
 	const grown = `"WarmThroughput": {"ReadUnitsPerSecond": 18000, "WriteUnitsPerSecond": 20000}`
 	for _, update := range []string{
 		fmt.Sprintf(`{"TableName": %q, %s}`, table, grown),
@@ -104,7 +105,8 @@ func (d *deployment) warmThroughput(t *testing.T) {
 	}
 }
 
-// wantWarmWrites checks both tables and the index. It returns the tables' ids, which a replacement changes.
+// wantWarmWrites checks the warm write throughput of both tables and the index. It returns the table IDs, which change
+// if a table is replaced.
 func (d *deployment) wantWarmWrites(t *testing.T, want int) (ids []string) {
 	t.Helper()
 	type description struct {

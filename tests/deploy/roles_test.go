@@ -19,7 +19,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// Short times shorten the waits of a reconciler.
+// A short lease and a small clock skew reduce how long the reconciler has to wait.
 const (
 	lease = 10 * time.Second
 	skew  = 2 * time.Second
@@ -30,7 +30,7 @@ var (
 	scanOften = reconcile.Config{ScanInterval: 20 * time.Second}
 )
 
-// pay ends as the message's body says.
+// pay simulates the outcome named in the message body.
 func pay(_ context.Context, key, outcome string) (string, error) {
 	switch outcome {
 	case "declined":
@@ -45,7 +45,7 @@ func lookup(_ context.Context, q reconcile.Query) (id string, found bool, err er
 	return "tx_" + q.DownstreamKey, true, nil
 }
 
-// worker runs a worker with its reconciler and an audit trail. Its user has the name of its operation.
+// worker runs a worker with its reconciler and an audit trail. Its IAM user is named after the operation.
 func (d *deployment) worker(t *testing.T, operation, queue string) {
 	t.Helper()
 	d.forbidDenials(t)
@@ -90,13 +90,13 @@ func (d *deployment) awaitScan(t *testing.T, user string) {
 	t.Helper()
 	d.awaitCall(t, user, "dynamodb:Query", "index/attention")
 	d.awaitCall(t, user, "dynamodb:PutItem", "~checkpoint")
-	// The check at a start scans too, but only once.
+	// The startup check also scans once, so wait for an additional scan.
 	scans := func() int { return len(d.logged("allowed " + user + " dynamodb:Scan")) }
 	before := scans()
 	until(t, "a scan by "+user, func() bool { return scans() > before })
 }
 
-// reconciler resolves an outcome that a service without a reconciler has left unknown.
+// reconciler checks that a standalone reconciler resolves an unknown outcome left by a service that has no reconciler.
 func (d *deployment) reconciler(t *testing.T) {
 	d.forbidDenials(t)
 	clientOf := func(user string) *dedupe.Client {
@@ -119,7 +119,7 @@ func (d *deployment) reconciler(t *testing.T) {
 	d.awaitScan(t, "reconciler")
 }
 
-// operator works on the records and dead letters that the workers have left.
+// operator runs CLI commands, as the operator and the viewer, on the records and dead letters that the workers left.
 func (d *deployment) operator(t *testing.T) {
 	d.forbidDenials(t)
 	t.Setenv("CLAIMONCE_AUDIT_TABLE", auditTable)
@@ -139,7 +139,8 @@ func (d *deployment) operator(t *testing.T) {
 	d.awaitCall(t, "operator", "sqs:DeleteMessage", "refunds-dlq")
 }
 
-// denials shows that the other parts can fail. Each request succeeds for another user, so only IAM rejects it.
+// denials checks that the policies are enforced, without which the other subtests would prove nothing. Each denied
+// request must succeed for a different user, which shows that IAM is the only reason for the failure.
 func (d *deployment) denials(t *testing.T) {
 	onTable := func(fields string) string { return fmt.Sprintf(`{"TableName": %q%s}`, table, fields) }
 	item := func(id string) string { return onTable(`, "Item": {"id": {"S": "` + id + `"}}`) }

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// CI checks the lists against the servers, so a warning that no list has is out of date.
+// CI verifies the lists of known differences against the emulators, so a warning in tests/README.md that appears in
+// none of those lists is out of date.
 func TestEmulatorsWarningsAreKnownToCI(t *testing.T) {
 	t.Parallel()
 	warnings := regexp.MustCompile("(?m)^\\| (\\w+) \\| .+ \\| (`.+`) \\|$").

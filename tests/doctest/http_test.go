@@ -23,7 +23,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
-// This file has the blocks of docs/http.md that the examples of package idemhttp and the routers' tests lack.
+// This file contains the code blocks from docs/http.md that are not covered by the idemhttp examples or router tests.
 
 type Payment struct{ Cents int }
 
@@ -41,7 +41,7 @@ func (s paymentAPI) pay(ctx context.Context, op *dedupe.Operation, p Payment) (s
 	return id, err
 }
 
-// newPaymentAPI returns an API whose provider makes the first charge, and loses its response.
+// newPaymentAPI returns an API whose provider executes the first charge but loses the response.
 func newPaymentAPI() (paymentAPI, *keyLog) {
 	bank := &keyLog{loses: 1}
 	charge := func(_ context.Context, downstreamKey string, _ int) (string, error) {
@@ -65,7 +65,7 @@ func newAccountMiddleware(t *testing.T, cfg dedupe.Config) *idemhttp.Middleware 
 	return e
 }
 
-// postPayment sends Ann's order-3.
+// postPayment posts a payment as tenant "ann" with the idempotency key "order-3".
 func postPayment(ctx context.Context, server http.Handler) (status int) {
 	ctx = context.WithValue(ctx, accountKey{}, "ann")
 	req := httptest.NewRequestWithContext(ctx, http.MethodPost, "/payments", strings.NewReader(`{"cents":4200}`))
@@ -92,7 +92,8 @@ func TestRetryAfterATimeoutSendsTheSameDownstreamKey(t *testing.T) {
 	}
 }
 
-// A reconciler finds the charge of a client that has not come back. Only the client's retry completes the operation.
+// If the client has not retried, the reconciler can find the charge, but only a retry by the client can complete the
+// operation.
 func TestFoundChargeStaysListedUntilTheClientRetries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

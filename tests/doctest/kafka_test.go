@@ -21,9 +21,9 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the programs of docs/kafka.md.
+// This file tests the code samples in docs/kafka.md.
 
-// cluster is a broker with the page's topics. Its effects are those of the page's handlers.
+// cluster is a fake Kafka broker with the topics used in the guide. It also records the side effects of the handlers.
 type cluster struct {
 	storefront
 
@@ -56,7 +56,7 @@ func onCluster(t *testing.T, f func(t *testing.T, k *cluster)) {
 	})
 }
 
-// produce sends a record with the Kafka key "ann". Without an id, it has no headers.
+// produce sends a record with the Kafka key "ann". If id is empty, the record has no headers.
 func (k *cluster) produce(topic, id string, value []byte) {
 	k.t.Helper()
 	r := &kgo.Record{Topic: topic, Key: []byte("ann"), Value: value}
@@ -151,7 +151,7 @@ func TestTopicPicksTheRouteAndTopicsOfOneRouteShareTheirKeys(t *testing.T) {
 		if dead := k.work(cfg); len(dead) > 0 {
 			t.Errorf("got the dead letters %q, want none", dead)
 		}
-		slices.Sort(k.effects) // Topics have no order among them.
+		slices.Sort(k.effects) // There is no ordering across topics.
 		k.wantEffects("refund order-17 from returns", "ship order-17 for ann", "ship order-18 for ann")
 	})
 }
@@ -162,7 +162,7 @@ func (k *cluster) Delete(_ context.Context, customer string) error {
 	return k.note("delete " + customer)
 }
 
-// produceTwoLives saves and deletes one customer twice.
+// produceTwoLives produces an update followed by a tombstone, twice, for the same customer.
 func (k *cluster) produceTwoLives() {
 	for _, id := range []string{"change-1", "change-2"} {
 		k.produce("customers", id, []byte("{}"))
@@ -233,7 +233,7 @@ func TestEachTombstoneIsHandledInItsOrder(t *testing.T) {
 	})
 }
 
-// silentWrapper does not pass on the capabilities of its source.
+// silentWrapper wraps a source and hides its capabilities.
 type silentWrapper struct{ queue.Source }
 
 func (silentWrapper) Describe() queue.Capabilities { return queue.Capabilities{} }

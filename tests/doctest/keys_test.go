@@ -12,15 +12,16 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// This file runs the settings of docs/keys.md.
+// This file tests the settings shown in docs/keys.md.
 
-// shippingJob returns a job that counts its parcels.
+// shippingJob returns the config of a job that increments *parcels each time it runs.
 func shippingJob(parcels *int) consumer.Config {
 	ship := func(context.Context, map[string]any) error { *parcels++; return nil }
 	return consumer.Config{Operation: "ship", Handler: consumer.Job(ship), Recovery: dedupe.AtLeastOnce()}
 }
 
-// wantLastReason runs the messages, and checks the dead-letter reason of the last one. It is empty after an ack.
+// wantLastReason processes the messages and checks the dead-letter reason of the last one. The reason is empty if the
+// message was acked.
 func wantLastReason(t *testing.T, cfg consumer.Config, want string, messages ...queue.Message) {
 	t.Helper()
 	w := consumertest.New(t)

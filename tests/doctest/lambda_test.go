@@ -14,10 +14,10 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the handlers that docs/lambda.md warns of. A timeout stands for the end of the invocation.
-// The tests of adapters/onlambda show that a function ends its process if a handler is still running.
+// This file tests the handlers that docs/lambda.md warns against, using a timeout to simulate the end of an invocation.
+// The tests in adapters/onlambda check that the process exits if a handler is still running at that point.
 
-// A frozenBank holds its first request until it is thawed, as a frozen process does.
+// A frozenBank blocks its first request until thawed is closed, which simulates a frozen Lambda process.
 type frozenBank struct {
 	storefront
 
@@ -42,7 +42,7 @@ func (b *frozenBank) Find(context.Context, reconcile.Query) (id string, found bo
 
 func refundWithoutItsContext(cfg *consumer.Config, bank *frozenBank) {
 	cfg.Handler = consumer.Call(func(ctx context.Context, key string, r Refund) (string, error) {
-		return bank.Refund(context.WithoutCancel(ctx), key, r) // Wrong: this outlasts the invocation.
+		return bank.Refund(context.WithoutCancel(ctx), key, r) // Wrong: this outlives the invocation.
 	})
 }
 
@@ -70,7 +70,7 @@ func TestRequestThatOutlastsItsStep(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		setHandler                func(*consumer.Config, *frozenBank)
-		whileFrozen, afterThawing int // refunds
+		whileFrozen, afterThawing int // expected number of refunds
 	}{
 		"without its context, it is still running": {refundWithoutItsContext, 0, 1},
 		"in a goroutine, it pays twice":            {refundInAGoroutine, 1, 2},

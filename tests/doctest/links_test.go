@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// An error or an alert is short because it links to its advice, so a renamed page or heading must not break that link.
+// Errors and alerts link to the guides for details, so renaming a page or heading must not break those links.
 func TestLinksInErrorsAlertsAndCommentsResolve(t *testing.T) {
 	t.Parallel()
 	link := regexp.MustCompile(`[\s("](docs/[\w-]+\.md)(?:#([\w-]+))?`)

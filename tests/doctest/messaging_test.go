@@ -19,9 +19,10 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// This file runs the basic consumer of docs/kafka.md, its key from docs/keys.md, and the handler of docs/outbox.md.
+// This file tests the basic consumer in docs/kafka.md, the Kafka key function in docs/keys.md, and the handler in
+// docs/outbox.md.
 
-// basicKafkaConsumer returns the page's config, with a source on the test's virtual network.
+// basicKafkaConsumer returns the config from the guide, with a source on the test's virtual network.
 func basicKafkaConsumer(depot *cluster) consumer.Config {
 	brokers := strings.Split(os.Getenv("KAFKA_BROKERS"), ",")
 	cfg := consumer.Config{

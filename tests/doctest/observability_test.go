@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 )
 
-// This file runs the blocks of docs/observability.md.
+// This file tests the code samples in docs/observability.md.
 
 func jobFailingOnce() func(context.Context) error {
 	var failed atomic.Bool
@@ -28,7 +28,7 @@ func jobFailingOnce() func(context.Context) error {
 	}
 }
 
-//nolint:paralleltest // It replaces os.Stderr.
+//nolint:paralleltest // The test replaces os.Stderr.
 func TestLogShowsFailuresKeysAndDuplicates(t *testing.T) {
 	file, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
 	if err != nil {

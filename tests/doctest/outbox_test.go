@@ -27,8 +27,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// This file runs the claims of docs/outbox.md on DynamoDB. Package firstoutbox is the page's program, and
-// tests/e2e/producertest kills producers on both databases.
+// This file verifies the behavior described in docs/outbox.md on DynamoDB. The guide's full program is in package
+// firstoutbox, and tests/e2e/producertest covers producer crashes on both databases.
 
 func _(ctx context.Context, client *dedupe.Client, putInvoice *types.Put, key dedupe.Key) error {
 	var message dedupe.OutboxMessage
@@ -152,7 +152,8 @@ func TestPaydayInTheKeyPaysEachDayOnce(t *testing.T) {
 	})
 }
 
-// A nightlyJob saves payouts in DynamoDB, and counts the messages that reach its broker. Make it in a bubble.
+// A nightlyJob saves payouts in DynamoDB and counts the messages that reach its broker. It must be created in a
+// synctest bubble.
 type nightlyJob struct {
 	t       *testing.T
 	server  *awstest.Server
@@ -161,7 +162,7 @@ type nightlyJob struct {
 	client  *dedupe.Client
 
 	brokerIsDown bool
-	tries        int // of a save
+	tries        int // number of calls to wantSave
 	sent         int
 }
 
@@ -204,7 +205,8 @@ func (j *nightlyJob) send(_ context.Context, d store.OutboxBatch) error {
 	return nil
 }
 
-// wantSave saves a payout with its message. Each try gives its row a new id, so only the key can stop a second row.
+// wantSave saves a payout with its outbox message and checks the error. Each call uses a new row ID, so only the
+// idempotency key can prevent a duplicate row.
 func (j *nightlyJob) wantSave(key dedupe.Key, amount int, want error) {
 	j.t.Helper()
 	j.tries++

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the cron job of docs/own-loop.md.
+// This file tests the cron job in docs/own-loop.md.
 
 type InterestBank interface {
 	PayInterest(ctx context.Context, downstreamKey, account string, day time.Time) (string, error)
@@ -50,7 +50,7 @@ func payInterest(ctx context.Context, client *dedupe.Client, bank InterestBank, 
 		for _, account := range open {
 			reply, err := payAccount(ctx, client, bank, day, account)
 			switch reply.Action {
-			case dedupe.ActionAck: // It is paid, by this run or by another.
+			case dedupe.ActionAck: // The interest was paid, by this run or another.
 			case dedupe.ActionRetry:
 				log.Printf("the interest of account %s is still open: %v", account, err)
 				again = append(again, account)
@@ -66,7 +66,7 @@ func payInterest(ctx context.Context, client *dedupe.Client, bank InterestBank, 
 	return rejected
 }
 
-// interestBank executes every request that its hook lets through.
+// interestBank is a fake bank that executes every request unless its before hook returns an error.
 type interestBank struct {
 	keyLog
 
@@ -80,7 +80,7 @@ func (b *interestBank) PayInterest(_ context.Context, key, account string, _ tim
 	return b.execute(key)
 }
 
-// killable is the store as one process sees it. After the kill, none of that process's writes arrives.
+// killable is one process's view of the store. Once killed is set, all writes fail, as if the process had died.
 type killable struct {
 	store.Store
 

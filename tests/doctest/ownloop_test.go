@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the calls of docs/own-loop.md.
+// This file tests the code samples in docs/own-loop.md.
 
 func _(ctx context.Context, use func(*dedupe.Client)) error {
 	table := dynamo.Table("claimonce")
@@ -80,7 +80,7 @@ func TestOwnLoopPaysAtMostOnce(t *testing.T) {
 	}{
 		"a duplicate":     {&fakeBank{}, now, dedupe.ActionAck, 1},
 		"a lost response": {bankThatLosesAResponse(), now, dedupe.ActionRetry, 1},
-		// An empty store is what a duplicate meets after its record has expired.
+		// The empty store simulates a duplicate that arrives after the original record has expired.
 		"a late duplicate": {&fakeBank{}, now.AddDate(0, -2, 0), dedupe.ActionDeadLetter, 0},
 	} {
 		client := emptyClient(t)

@@ -17,8 +17,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// A block must be whole lines of a Go file, apart from their indentation. So a comment cannot stand in for code.
-// If no example has the lines, put them into a function in this package.
+// Every Go code block in the docs must match whole lines of a Go file, ignoring indentation, so commented-out code does
+// not count. If no example contains the lines, add them to a function in this package.
 func TestEachGoBlockIsCompiled(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -36,7 +36,7 @@ func TestEachGoBlockIsCompiled(t *testing.T) {
 	}
 }
 
-// Package languages runs these files.
+// The tests in tests/compat/languages run the scripts that the guide quotes.
 func TestProducersInOtherLanguagesAreTheTestedOnes(t *testing.T) {
 	t.Parallel()
 	page := read(t, "../../docs/keys.md")
@@ -48,7 +48,7 @@ func TestProducersInOtherLanguagesAreTheTestedOnes(t *testing.T) {
 	}
 }
 
-// A page supports a claim by naming the test that would fail otherwise.
+// The docs cite tests as evidence for their statements, so every cited test must exist.
 func TestTestsThatPagesNameAreThere(t *testing.T) {
 	t.Parallel()
 	there, named := tests(t), regexp.MustCompile("`(Test[A-Z]\\w+)`")
@@ -61,7 +61,7 @@ func TestTestsThatPagesNameAreThere(t *testing.T) {
 	}
 }
 
-// tests returns the names of all test functions of the repository, whatever their build tags.
+// tests returns the names of all test functions in the repository, regardless of build tags.
 func tests(t *testing.T) map[string]bool {
 	t.Helper()
 	names := map[string]bool{}
@@ -74,7 +74,8 @@ func tests(t *testing.T) map[string]bool {
 	return names
 }
 
-// find returns the repository's files with a suffix. It skips folders that are hidden, downloaded or never compiled.
+// find returns the paths in the repository that end in suffix. It skips hidden directories, downloaded dependencies and
+// testdata.
 func find(t *testing.T, suffix string) (paths []string) {
 	t.Helper()
 	skipped := regexp.MustCompile(`^(\.\w.*|node_modules|vendor|testdata)$`)
@@ -95,7 +96,7 @@ func find(t *testing.T, suffix string) (paths []string) {
 	return paths
 }
 
-// readCode joins files, without the indentation of their lines.
+// readCode concatenates the files and strips the indentation from every line.
 func readCode(t *testing.T, paths ...string) string {
 	t.Helper()
 	var all strings.Builder

@@ -12,7 +12,8 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 )
 
-// Users copy the example, so its tests cannot import pgtest. They get the server from this test instead.
+// The payout example is meant to be copied, so its tests cannot import the internal package pgtest. Instead, this test
+// runs them with the URL of a PostgreSQL server.
 func TestPayoutScenariosPassOnPostgres(t *testing.T) {
 	t.Parallel()
 	url := pgtest.NewSchemaURL(t)

@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
-// docs/postgres.md.
+// refundRowWorker returns the worker from docs/postgres.md that pays a refund and then updates its row.
 func refundRowWorker(pool *pgxpool.Pool, bank Bank) consumer.Config {
 	cfg := consumer.Config{Operation: "refund", Store: postgres.New(pool)}
 	cfg.Recovery = reconcile.Lookup(2*time.Minute, reconcile.Step("pay", bank.Find))
@@ -46,7 +46,7 @@ func refundRowWorker(pool *pgxpool.Pool, bank Bank) consumer.Config {
 	return cfg
 }
 
-// A keylessBank pays every request, unless it declines all.
+// A keylessBank does not deduplicate. It pays every request, or declines every request if declines is set.
 type keylessBank struct {
 	declines bool
 	paid     []string
@@ -64,7 +64,7 @@ func (b *keylessBank) Find(_ context.Context, q reconcile.Query) (id string, fou
 	return "re_1", slices.Contains(b.paid, q.DownstreamKey), nil
 }
 
-// refundRow runs one refund, and returns the state of its row.
+// refundRow processes one refund and returns the state of its row.
 func refundRow(t *testing.T, w *consumertest.Worker, pool *pgxpool.Pool, bank Bank) string {
 	t.Helper()
 	pgtest.MustExec(
@@ -75,7 +75,8 @@ func refundRow(t *testing.T, w *consumertest.Worker, pool *pgxpool.Pool, bank Ba
 	return pgtest.QueryValue[string](t, pool, `SELECT state FROM refunds`)
 }
 
-// One of the runs is an outage, which fails the refund if GiveUp has no guard.
+// One of EveryCrash's runs simulates an outage, which would fail the refund if the handler called GiveUp without
+// checking for ErrDeclined.
 func TestARefundIsPaidOnceAndItsRowUpdated(t *testing.T) {
 	t.Parallel()
 	pool := newWallet(t).pool

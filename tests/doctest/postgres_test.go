@@ -25,7 +25,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
-// This file runs the handlers of docs/postgres.md.
+// This file tests the handlers in docs/postgres.md.
 
 const payoutQueue = "payouts"
 
@@ -59,12 +59,12 @@ func bookWorker(store store.Store) consumer.Config {
 	return cfg
 }
 
-// A wallet is the page's database, in which Ann has 100.
+// A wallet is the guide's example database, in which the account "ann" starts with a balance of 100.
 type wallet struct {
 	t      *testing.T
 	pool   *pgxpool.Pool
 	client *dedupe.Client
-	sent   int // messages
+	sent   int // number of outbox messages sent
 }
 
 type entryHandler = func(context.Context, *dedupe.Operation, Entry) (int64, error)
@@ -224,7 +224,7 @@ func TestLockedBalanceCoversOnlyOneOfTwoWithdrawals(t *testing.T) {
 		return bookIfCovered(ctx, op, e)
 	}
 	for _, id := range []string{"w-1", "w-2"} {
-		both.Go(func() { _ = w.withdraw(id, handler) }) // The balance shows which have succeeded.
+		both.Go(func() { _ = w.withdraw(id, handler) }) // The final balance shows how many succeeded.
 	}
 	both.Wait()
 	if left := pgtest.QueryValue[int](t, w.pool, `SELECT balance FROM accounts`); left != 20 {

@@ -22,7 +22,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 )
 
-// This file runs the bank's client of docs/providers.md.
+// This file tests the bank client in docs/providers.md.
 
 type BankClient struct {
 	URL  string
@@ -67,7 +67,7 @@ func classifyBank(r provider.Response) provider.Classification {
 	return nil // The status has its usual meaning.
 }
 
-// retryOnce repeats a request after a 5xx, as many SDKs do.
+// retryOnce retries a request after a 5xx, as many SDKs do.
 type retryOnce struct{ next http.RoundTripper }
 
 func (r retryOnce) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -84,7 +84,8 @@ func (r retryOnce) RoundTrip(req *http.Request) (*http.Response, error) {
 	return r.next.RoundTrip(again)
 }
 
-// serveBank starts a bank that counts the requests for refunds, and gives respond the number of each.
+// serveBank starts a fake bank and returns a client and a counter of refund requests. It calls respond with the
+// sequence number of each request, starting at 1.
 func serveBank(t *testing.T, respond func(w http.ResponseWriter, n int32)) (*BankClient, *atomic.Int32) {
 	t.Helper()
 	requests := new(atomic.Int32)
@@ -199,7 +200,7 @@ func TestReadOnlyLoginDoesNotBlockTheRefund(t *testing.T) {
 	}
 }
 
-// Outside a step, net/http's usual client makes each of these providers pay twice, or pay and then seem to be down.
+// Outside a step, the default net/http client would either pay twice at these providers or report a refused connection after the payment was made.
 func TestAdviceOnRefusedConnectionsNeverPaysTwice(t *testing.T) {
 	t.Parallel()
 	for name, afterPaying := range map[string]func(net.Listener, http.ResponseWriter, *http.Request){
@@ -235,10 +236,10 @@ func TestAdviceOnRefusedConnectionsNeverPaysTwice(t *testing.T) {
 	}
 }
 
-// deadHost has a port that no test is given.
+// deadHost refuses connections, because port 1 is never assigned to a test server.
 const deadHost = "http://127.0.0.1:1"
 
-// postKeyed makes one request in a step, and returns the step's error.
+// postKeyed sends a POST with an idempotency key from inside a step and returns the step's error.
 func postKeyed(t *testing.T, client *http.Client, url string) (stepErr error) {
 	req, err := http.NewRequest(http.MethodPost, url, http.NoBody)
 	if err != nil {

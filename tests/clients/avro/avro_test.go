@@ -27,7 +27,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// These are the ids of the schemas.
+// Schema IDs in the fake registry.
 const older, current, newer = 1, 2, 3
 
 var schemas = map[int]string{
@@ -67,7 +67,7 @@ func (rt registryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// newRegistry returns the client of a registry whose outage begins in a minute.
+// newRegistry returns a client for a fake registry that goes down after one minute, for the given duration.
 func newRegistry(outage time.Duration) *sr.Client {
 	fake := srfake.NewRegistry()
 	for id := older; id <= newer; id++ {
@@ -106,7 +106,8 @@ func TestDuplicateIsRecognizedUnderAnySchema(t *testing.T) {
 	}
 }
 
-// newTopic returns a topic with a retry topic, and a function that sends an order under its customer's Kafka key.
+// newTopic returns a Kafka source that has a retry topic, and a function that produces an order with the customer as
+// its record key.
 func newTopic(t *testing.T) (_ *kafka.Source, send func(customer, id string, schema int)) {
 	t.Helper()
 	var network kfake.VirtualNetwork

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// This file has the recipe for Avro in docs/kafka.md.
+// This file contains the Avro recipe for docs/kafka.md.
 
 const orderSchema = `{"type": "record", "name": "Order", "fields": [
 	{"name": "id", "type": "string"},
@@ -48,7 +48,7 @@ func config(registry *sr.Client, ship func(context.Context, *dedupe.Operation, O
 type decoder struct {
 	registry *sr.Client
 	reader   *avro.Schema // Each producer's schema is resolved to this one.
-	cache    sync.Map     // from a schema id to its cachedSchema
+	cache    sync.Map     // maps a schema ID to its cachedSchema
 }
 
 type cachedSchema struct {
@@ -70,8 +70,9 @@ func (d *decoder) decode(ctx context.Context, m *queue.Message) (order Order, _ 
 	return order, err
 }
 
-// schema also caches errors, briefly. The worker receives nothing while its KeyFunc waits, so a registry that hangs
-// must not cost each record a timeout.
+// schema returns the schema with the given ID, from the cache if possible. Errors are cached briefly too. The worker
+// cannot receive while its KeyFunc is blocked, so it must not wait for a timeout on every record when the registry
+// hangs.
 func (d *decoder) schema(ctx context.Context, id int) (*avro.Schema, error) {
 	const errorTTL = 10 * time.Second
 	value, _ := d.cache.Load(id)
@@ -79,7 +80,7 @@ func (d *decoder) schema(ctx context.Context, id int) (*avro.Schema, error) {
 		return c.schema, c.err
 	}
 	schema, err := d.fetch(ctx, id)
-	if err != nil && ctx.Err() != nil { // The caller gave up, which says nothing about the registry, so don't cache it.
+	if err != nil && ctx.Err() != nil { // Don't cache an error that was caused by the caller's context.
 		return nil, err
 	}
 	if err != nil { // The worker never logs a decoder's error, because it may quote the record.

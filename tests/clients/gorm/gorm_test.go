@@ -17,7 +17,8 @@ import (
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
-// newLedger returns empty tables and a worker for them. GORM has its own connections, as in an existing service.
+// newLedger returns a ledger with empty tables and the config of a worker that writes to it. GORM uses its own
+// connection pool, as it would in an existing service.
 func newLedger(t *testing.T, settings gorm.Config) (ledger, consumer.Config) {
 	t.Helper()
 	pool := pgtest.OpenPool(t, pgxpool.New, pgtest.NewSchemaURL(t))

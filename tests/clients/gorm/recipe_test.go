@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
-// This file has the recipe for GORM in docs/postgres.md.
+// This file contains the GORM recipe from docs/postgres.md.
 
 // gormTx is postgres.Tx for GORM.
 func gormTx[R any](ctx context.Context, op *dedupe.Operation, db *gorm.DB, f func(*gorm.DB) (R, error)) (R, error) {

@@ -1,9 +1,9 @@
 // Price measures a drawback of claimonce's guard against hidden HTTP retries. net/http may resend a request when the
-// server closes its connection. Under AtMostOnce, a dedupe.Step stops that retry, because it could pay twice. So some
-// calls to a healthy provider don't complete, and this program counts them.
+// server closes its connection. Under AtMostOnce, a dedupe.Step blocks that retry because it could pay twice. As a
+// result, some calls to a healthy provider do not complete. This program counts them.
 //
-// It takes about two minutes of real time, and asserts nothing. In one run, 30 of 2,000 calls became unknown
-// with an idle timeout, and 25 of 1,600 with GOAWAY. With DisableKeepAlives, none did.
+// It runs for about two minutes and makes no assertions. In one run, idle timeouts left 30 of 2,000 calls with an
+// unknown outcome, and GOAWAY frames left 25 of 1,600. With DisableKeepAlives, there were no unknown outcomes.
 //
 //	GOWORK=off go -C tests/clients run ./price
 package main
@@ -31,7 +31,7 @@ import (
 // oneWayLatency is half of a round trip to the provider.
 const oneWayLatency = 10 * time.Millisecond
 
-// A measuredVariant is one column of a measurement.
+// A measuredVariant is one of the client configurations that are compared.
 type measuredVariant struct {
 	recovery          dedupe.Recovery
 	disableKeepAlives bool
@@ -51,7 +51,8 @@ func main() {
 	}
 }
 
-// measureIdleTimeout measures a server that closes a connection after one idle second. The pauses are about as long.
+// measureIdleTimeout counts the incomplete calls to a server that closes idle connections after one second. The clients
+// pause for about that long between calls.
 func measureIdleTimeout(s measuredVariant) string {
 	const workers, calls = 100, 20
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
@@ -65,7 +66,7 @@ func measureIdleTimeout(s measuredVariant) string {
 		all.Go(func() {
 			client := &http.Client{Transport: &http.Transport{DisableKeepAlives: s.disableKeepAlives}}
 			for range calls {
-				time.Sleep(time.Duration(min(rand.ExpFloat64(), 2) * float64(time.Second))) //nolint:gosec // a pause
+				time.Sleep(time.Duration(min(rand.ExpFloat64(), 2) * float64(time.Second))) //nolint:gosec // Jitter.
 				if runOneCallOperation(s.recovery, client, url) != nil {
 					lost.Add(1)
 				}
@@ -76,13 +77,13 @@ func measureIdleTimeout(s measuredVariant) string {
 	return fmt.Sprintf("idle timeout: %d of %d calls did not complete", lost.Load(), workers*calls)
 }
 
-// measureGoAway measures a server that needs about 400 ms for a call,
-// and ends its connection after every fiftieth call.
+// measureGoAway counts the incomplete calls to an HTTP/2 server that takes about 400 ms per call and sends a GOAWAY
+// after every 50th call.
 func measureGoAway(s measuredVariant) string {
 	const workers, calls, callsPerGoAway = 16, 100, 50
 	var served, lost atomic.Int32
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		time.Sleep(200*time.Millisecond + rand.N(400*time.Millisecond)) //nolint:gosec // a pause
+		time.Sleep(200*time.Millisecond + rand.N(400*time.Millisecond)) //nolint:gosec // Jitter.
 		if served.Add(1)%callsPerGoAway == 0 {
 			w.Header().Set("Connection", "close")
 		}
@@ -110,7 +111,7 @@ func measureGoAway(s measuredVariant) string {
 		served.Load()/callsPerGoAway, lost.Load(), workers*calls)
 }
 
-// runOneCallOperation runs an operation whose only step is one call.
+// runOneCallOperation runs an operation with a single step, which posts to url.
 func runOneCallOperation(recovery dedupe.Recovery, client *http.Client, url string) error {
 	deduper, err := dedupe.NewClient(memstore.New(), dedupe.Config{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -125,7 +126,7 @@ func runOneCallOperation(recovery dedupe.Recovery, client *http.Client, url stri
 	return err
 }
 
-// postWithIdempotencyKey makes one call with an Idempotency-Key header, which lets net/http repeat it.
+// postWithIdempotencyKey sends a POST with an Idempotency-Key header, which allows net/http to retry it.
 func postWithIdempotencyKey(ctx context.Context, client *http.Client, url, key string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader("{}"))
 	if err != nil {
@@ -140,7 +141,7 @@ func postWithIdempotencyKey(ctx context.Context, client *http.Client, url, key s
 	return provider.Error(ctx, resp, err)
 }
 
-// startLatencyProxy returns an address that reaches the server with a delay in each direction.
+// startLatencyProxy starts a TCP proxy to server that adds latency in both directions, and returns its address.
 func startLatencyProxy(server *httptest.Server) string {
 	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -164,7 +165,7 @@ func startLatencyProxy(server *httptest.Server) string {
 	return listener.Addr().String()
 }
 
-// copyWithDelay copies from one connection to another. Each byte, and the end, arrives oneWayLatency later.
+// copyWithDelay copies from one connection to another, delaying both the data and the final close by oneWayLatency.
 func copyWithDelay(to, from net.Conn) {
 	type packet struct {
 		due  time.Time

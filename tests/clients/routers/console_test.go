@@ -1,5 +1,5 @@
-// Package routers_test mounts the HTTP middleware and the console in other routers.
-// It is a module, so that these routers stay out of users' builds.
+// Package routers_test mounts the HTTP middleware and the console in third-party routers. It is outside the main module
+// so that users do not depend on those routers.
 package routers_test
 
 import (

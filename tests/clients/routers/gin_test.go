@@ -73,7 +73,7 @@ func TestMiddlewareUnderGin(t *testing.T) {
 	})
 }
 
-// gin's Recovery swallows the panic with which the middleware aborts a response.
+// Gin's Recovery middleware swallows the panic that idemhttp uses to abort a response.
 func TestGinStreamEndsCleanlyOnlyIfItIsRecorded(t *testing.T) {
 	t.Parallel()
 	router := gin.New()

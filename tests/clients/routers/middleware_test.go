@@ -13,7 +13,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A recipe mounts a handler at POST /payments/{order}. The handler calls charge, then acts as the order's name says.
+// A recipe mounts a handler at POST /payments/{order}. The handler calls charge and then simulates the outcome named by
+// {order}.
 type recipe func(e *idemhttp.Middleware, charge func(*http.Request)) http.Handler
 
 const (
@@ -21,7 +22,7 @@ const (
 	receipt = `{"id":"ch_1"}`
 )
 
-// responses are the first response to each order, and the response to its retry.
+// responses maps each order to the expected responses to the first request and to its retry.
 var responses = map[string][2]string{
 	"paid":        {"201", "201 replayed"},
 	"empty":       {"204", "204 replayed"},
@@ -30,7 +31,7 @@ var responses = map[string][2]string{
 	"declined":    {"402", "402 replayed"},
 	"failed":      {"502", pending},
 	"no-response": {pending, pending},
-	"unencodable": {"", pending}, // The receipt cannot be encoded. Any error will do.
+	"unencodable": {"", pending}, // The receipt cannot be encoded. Any error status is accepted.
 	"panic":       {"500 handler_failed", pending},
 }
 

@@ -1,4 +1,4 @@
-// Package languages runs the producers of docs/keys.md, in Python and in Node, against a worker.
-// It also follows the advice in the dead letter of each rejected message.
+// Package languages runs the Python and Node producers from docs/keys.md against a worker.
+// It also checks that the advice in each rejected message's dead letter works.
 // Run it with: bash .ci/run ecosystem/clients
 package languages

@@ -26,7 +26,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// patience only ends a test that would hang.
+// patience is a generous timeout that only keeps a failing test from hanging.
 const patience = 2 * time.Minute
 
 type refund struct {
@@ -35,10 +35,10 @@ type refund struct {
 	Note  string `json:"note"`
 }
 
-// A site is a queue with its dead-letter queue, a table, and the refunds that its workers have paid.
+// A site holds a queue, its dead-letter queue and a table, and records the refunds that workers pay.
 type site struct {
 	t     *testing.T
-	env   []string // for the producers and the command line
+	env   []string // environment variables for the producers and the CLI
 	sqs   *awssqs.Client
 	table *dynamodb.Client
 	queue string
@@ -55,7 +55,7 @@ func newSite(t *testing.T) *site {
 		BaseEndpoint: &server.URL,
 	}
 	s := &site{t: t, sqs: awssqs.NewFromConfig(cfg), table: dynamodb.NewFromConfig(cfg)}
-	home := t.TempDir() // Nobody's own AWS settings may count.
+	home := t.TempDir() // Keep the developer's own AWS configuration out of the test.
 	s.env = []string{
 		"PATH=" + os.Getenv("PATH"), "HOME=" + home, "CLAIMONCE_AUDIT_FILE=" + filepath.Join(home, "audit.jsonl"),
 		"AWS_ENDPOINT_URL=" + server.URL, "AWS_REGION=us-east-1", "AWS_DEFAULT_REGION=us-east-1",
@@ -87,7 +87,8 @@ func (s *site) createQueue(name string, attributes map[string]string) (url strin
 	return *out.QueueUrl
 }
 
-// tool returns a path that CI has set.
+// tool returns the path in the given environment variable. If the variable is unset, the test fails in CI and is
+// skipped elsewhere.
 func (s *site) tool(variable string) string {
 	s.t.Helper()
 	path := os.Getenv(variable)
@@ -113,7 +114,8 @@ func (s *site) python(script, argument string) {
 	s.run(s.tool("CLAIMONCE_PYTHON"), script, s.queue, argument)
 }
 
-// node copies the script beside the pinned packages, because an import looks only there.
+// node runs a Node script. It first copies the script next to the pinned node_modules, because Node resolves imports
+// relative to the script.
 func (s *site) node(script, argument string) {
 	s.t.Helper()
 	folder := s.t.TempDir()
@@ -166,7 +168,7 @@ func (s *site) work(n int, change func(*consumer.Config)) (events []consumer.Eve
 	return events
 }
 
-// deadLetterDetail returns the detail of the only dead letter, and leaves it in its queue.
+// deadLetterDetail expects exactly one dead letter and returns its detail attribute. The message stays in the queue.
 func (s *site) deadLetterDetail() string {
 	s.t.Helper()
 	out, err := s.sqs.ReceiveMessage(s.t.Context(), &awssqs.ReceiveMessageInput{

@@ -20,10 +20,10 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// theRefund is what row(17, …) and mistakes.py ask for.
+// theRefund returns the refund that row(17, …) and mistakes.py both request.
 func theRefund() refund { return refund{Order: "café-17", Cents: 1200} }
 
-// row returns a refund as a producer has stored it. note is JSON.
+// row returns the JSON of a refund as stored in a producer's database. note must be a JSON value.
 func row(id int, note string) string {
 	const format = `{"id":%d,"order":"café-%[1]d","cents":1200,"note":%s,"created":%d}`
 	return fmt.Sprintf(format, id, note, time.Now().Unix())
@@ -49,7 +49,8 @@ func (s *site) wantAcked(events []consumer.Event) {
 	}
 }
 
-// wantRejected lets a worker with the default settings get one message.
+// wantRejected runs a worker with default settings on one message and checks that the message is dead-lettered with the
+// given reason and advice.
 func (s *site) wantRejected(reason, advice string) {
 	s.t.Helper()
 	if e := s.work(1, nil)[0]; e.Reason != reason {
@@ -60,7 +61,7 @@ func (s *site) wantRejected(reason, advice string) {
 	}
 }
 
-// The two write their fields in another order, with other white space and other escapes.
+// The JSON from the two producers differs in field order, whitespace and escaping.
 func TestPythonAndNodeSendTheSameRequest(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -150,7 +151,8 @@ func TestRetryThatAddsANullIsRejectedAndPassesWithoutIt(t *testing.T) {
 	s.wantPaid(theRefund())
 }
 
-// Each SDK reads other variables, so the producers get only those that a new user gets.
+// The SDKs read different environment variables, so the producers get only the AWS variables from claimonce.env, as
+// they would for a new user.
 func TestFileOfTheLocalServerIsEnoughForBothProducers(t *testing.T) {
 	t.Parallel()
 	folder := t.TempDir()

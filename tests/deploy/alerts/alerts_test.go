@@ -20,26 +20,27 @@ import (
 )
 
 const (
-	warmUp  = 20 // minutes before the trouble begins
-	lasting = 10 // minutes that the page must go on after its deadline
+	warmUp  = 20 // minutes before the incident begins
+	lasting = 10 // minutes for which the alert must keep firing after its deadline
 )
 
 func TestMain(m *testing.M) {
-	must(0, os.Setenv("AWS_LAMBDA_FUNCTION_NAME", "claimonce-refunds")) // A function prints metrics only on Lambda.
+	must(0, os.Setenv("AWS_LAMBDA_FUNCTION_NAME", "claimonce-refunds")) // Metrics are printed only on Lambda.
 	os.Exit(m.Run())
 }
 
-// A recording is what the monitoring has seen of a play.
+// A recording holds the metrics and alarms observed during a scenario.
 type recording struct {
 	series     map[string]map[int]float64
-	alarms     map[string][]int // the minutes in which each alarm of CloudWatch has fired
+	alarms     map[string][]int // the minutes in which each CloudWatch alarm fired
 	cloudWatch alarmtest.SamplesByMetric
 	ended      time.Time
-	from       int // the minute from which a promise counts
+	from       int // the minute from which the alert's deadline is measured
 	minutes    int
 }
 
-// record plays until a number of minutes after the trouble has started, or after the operation was listed.
+// record runs a scenario and records its metrics and alarms. It stops the given number of minutes after the incident
+// begins or, for a single-operation row, after the operation is listed.
 func record(t *testing.T, on platform, p play, r row, minutes int) (rec recording) {
 	t.Helper()
 	alarms := pagingAlarms(t, on)
@@ -79,7 +80,7 @@ func record(t *testing.T, on platform, p play, r row, minutes int) (rec recordin
 func (rec *recording) tick(w *harness, alarms map[string]alarmtest.Alarm) {
 	w.tick()
 	for name, a := range alarms {
-		// An alarm that takes silence for failure fires until its metric has some history.
+		// Ignore the warm-up: an alarm that treats missing data as breaching fires until its metric has some history.
 		if w.minute >= warmUp && a.Fires(w.cloudWatch, time.Now()) {
 			rec.alarms[name] = append(rec.alarms[name], w.minute)
 		}
@@ -179,7 +180,8 @@ func TestDeadLettersBeforeTheFirstScrapePage(t *testing.T) {
 	for name, instance := range map[string]string{"a new instance": "pod-1", "the same instance": "pod-0"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			// Two dead letters page nobody, so those of both processes must count.
+			// Two dead letters are below the paging threshold, so the alert fires only if it counts the dead letters of
+			// both processes.
 			rec := record(t, onKafka, play{
 				prepare: func(w *harness) {
 					w.traffic = 0
@@ -196,7 +198,7 @@ func TestDeadLettersBeforeTheFirstScrapePage(t *testing.T) {
 	}
 }
 
-// Nothing bounds the messages in flight, so the alarm on them is needed.
+// The in-flight alarm is necessary because nothing limits how many messages stay in flight during an outage.
 func TestMessagesOfAnOutageStayInFlight(t *testing.T) {
 	t.Parallel()
 	const backlog = 300
@@ -216,10 +218,11 @@ func TestMessagesOfAnOutageStayInFlight(t *testing.T) {
 
 var promtool = flag.String("promtool", "", "the path of Prometheus's promtool")
 
-// An object is a part of promtool's input.
+// An object is a JSON object in a promtool test file.
 type object = map[string]any
 
-// noPageUntil wants no page up to a minute. A failure shows each page, with the number of minutes that it has fired.
+// noPageUntil returns an assertion that no paging alert fires up to the given minute. On failure, promtool lists each
+// alert with the number of minutes for which it fired.
 func noPageUntil(minute int) object {
 	return object{
 		"expr":      fmt.Sprintf(`count_over_time(ALERTS{severity="page", alertstate="firing"}[%dm])`, minute),
@@ -227,7 +230,8 @@ func noPageUntil(minute int) object {
 	}
 }
 
-// pages wants an alert to fire in each minute of a span. A failure shows in how many it has fired.
+// pages returns an assertion that the alert fires in every minute of the given range. On failure, promtool shows the
+// number of minutes for which it fired.
 func pages(alert string, from, to int) object {
 	firing := fmt.Sprintf(`count(ALERTS{alertname=%q, severity="page", alertstate="firing"})`, alert)
 	return object{
@@ -237,7 +241,7 @@ func pages(alert string, from, to int) object {
 	}
 }
 
-// evaluate has promtool run the shipped rules on a recording.
+// evaluate uses promtool to run the shipped rules against a recording and check the assertions in wants.
 func evaluate(t *testing.T, rec recording, wants ...object) {
 	t.Helper()
 	rules := read(t, rulesFile)
@@ -250,7 +254,7 @@ func evaluate(t *testing.T, rec recording, wants ...object) {
 	}
 	groups := []string{"claimonce-counters", "claimonce-ratios", "claimonce-pages", "claimonce-tickets"}
 	path := filepath.Join(t.TempDir(), "play.yml")
-	must(0, os.WriteFile(path, must(json.Marshal(object{ // JSON is YAML too.
+	must(0, os.WriteFile(path, must(json.Marshal(object{ // JSON is valid YAML.
 		"rule_files":          []string{must(filepath.Abs(rulesFile))},
 		"evaluation_interval": "1m",
 		"group_eval_order":    groups,
@@ -261,7 +265,8 @@ func evaluate(t *testing.T, rec recording, wants ...object) {
 	}
 }
 
-// notation writes a series for promtool. Prometheus marks a series as stale at the first scrape that lacks it.
+// notation formats a series in promtool's input notation. Like Prometheus, it marks the series as stale at the first
+// scrape from which it is missing.
 func notation(values map[int]float64, minutes int) string {
 	var words []string
 	for minute := range minutes + 1 {

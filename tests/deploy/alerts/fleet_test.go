@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
-// splitTopic gives a second worker a partition of its own.
+// splitTopic switches a Kafka harness to a topic with two partitions, so that a second worker gets its own.
 func (h *harness) splitTopic() {
 	if h.platform == onKafka {
 		h.broker = newTopic(h.t, 2)
@@ -21,7 +21,7 @@ func (h *harness) splitTopic() {
 	}
 }
 
-// oneUnhealthy adds a second worker with a fault, and the traffic of three more tenants.
+// oneUnhealthy returns a scenario that adds a second, faulty worker and traffic from three more tenants.
 func oneUnhealthy(fault func(*harness, *consumer.Config)) play {
 	return play{
 		prepare: func(w *harness) {
@@ -30,7 +30,7 @@ func oneUnhealthy(fault func(*harness, *consumer.Config)) play {
 		},
 		begin: func(w *harness) { w.start(func(cfg *consumer.Config) { fault(w, cfg) }) },
 		each: func(w *harness) {
-			// The messages are spread over the minute, because one poll could take a whole burst.
+			// Spread the messages over the minute, because a single worker could receive a whole burst in one poll.
 			for i := range 18 {
 				id := fmt.Sprint("s", w.minute, "-", i)
 				body := fmt.Sprintf(`{"id":%q,"tenant":"tenant-%d"}`, id, i%3)
@@ -55,7 +55,7 @@ func loseStore(w *harness, cfg *consumer.Config) {
 	cfg.Store = own
 }
 
-// inFleet plays with three workers.
+// inFleet returns a copy of p that runs with three workers.
 func inFleet(p play) play {
 	p.prepare = func(w *harness) {
 		w.splitTopic()
@@ -65,7 +65,7 @@ func inFleet(p play) play {
 	return p
 }
 
-// onlyPages wants exactly these pages to have fired at any time.
+// onlyPages returns an assertion that exactly the given paging alerts fired during the recording.
 func onlyPages(rec recording, labels ...string) object {
 	var samples []object
 	for _, l := range labels {
@@ -117,7 +117,7 @@ func TestPagesNameTheCauseAndNothingElse(t *testing.T) {
 	}
 }
 
-// Stopping the worker would only move these messages to the next one.
+// The alert must not blame the worker, because stopping it would only move the bad messages to another worker.
 func TestBadMessagesDoNotBlameTheirWorker(t *testing.T) {
 	t.Parallel()
 	needPromtool(t)
@@ -126,7 +126,7 @@ func TestBadMessagesDoNotBlameTheirWorker(t *testing.T) {
 			t.Parallel()
 			rec := record(t, onKafka, play{begin: func(w *harness) {
 				healthy := w.broker
-				w.broker = newTopic(w.t, 1) // It stands for a partition that has nothing else.
+				w.broker = newTopic(w.t, 1) // Simulates a partition that contains only the bad messages.
 				w.t.Cleanup(w.stopAll)
 				w.send(messages, "globex", unavailable)
 				w.start()

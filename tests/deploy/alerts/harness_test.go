@@ -45,26 +45,26 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// A refund says itself what goes wrong with it, so that one message can be bad among good ones.
+// A refund is a message body. It carries the fault to inject, so that one message can fail while others succeed.
 type refund struct {
 	ID     string `json:"id"`
 	Tenant string `json:"tenant"`
 	Fault  string `json:"fault"`
 }
 
-// The faults of a refund.
+// Values of refund.Fault.
 const (
 	fails       = "fails"       // The bank rejects the request, and nothing is paid.
-	timesOut    = "timeout"     // Nobody knows whether it was paid.
+	timesOut    = "timeout"     // The request times out, so the outcome is unknown.
 	unavailable = "unavailable" // The bank is unavailable.
-	declined    = "declined"    // The bank declines, permanently.
+	declined    = "declined"    // The bank declines the refund permanently.
 	caught      = "caught"      // The bank declines, and the handler returns nil.
 	fallback    = "fallback"    // The bank declines, and a second step pays.
-	limited     = "limited"     // The bank is unavailable, and asks for a pause of two minutes.
-	slow        = "slow"        // It takes 15 seconds.
+	limited     = "limited"     // The bank is unavailable and asks for a retry after two minutes.
+	slow        = "slow"        // The request takes 15 seconds.
 )
 
-// A harness is one service with its broker, store and monitoring. It lives in a bubble.
+// A harness is one service with its broker, store and monitoring. It must run in a synctest bubble.
 type harness struct {
 	t        *testing.T
 	platform platform
@@ -74,17 +74,17 @@ type harness struct {
 	bankDown atomic.Bool
 	recovery dedupe.Recovery
 	handler  consumer.Handler
-	attempts int   // if set, the attempt bound
-	handlers int32 // if set, how many run at a time; also the size of a batch on Lambda
+	attempts int   // MaxAttempts, if nonzero
+	handlers int32 // number of concurrent handlers and the Lambda batch size, if nonzero
 
-	minute  int    // since the start
-	traffic int    // messages a minute
-	fault   string // of each of those messages
+	minute  int    // minutes elapsed since the start
+	traffic int    // messages sent per minute
+	fault   string // fault injected into the regular traffic
 	sent    int
 
 	processes    []*process
 	scalesToZero bool
-	series       map[string]map[int]float64 // what Prometheus has scraped, by minute
+	series       map[string]map[int]float64 // scraped Prometheus samples, by series and minute
 	cloudWatch   alarmtest.SamplesByMetric
 }
 
@@ -147,7 +147,8 @@ func (h *harness) handle(ctx context.Context, op *dedupe.Operation, r refund) (s
 	return id, err
 }
 
-// runJobs makes the handler a Job under AtLeastOnce. It gets one attempt, so that a play knows when it is exhausted.
+// runJobs makes the handler a Job under AtLeastOnce. It allows only one attempt, so that a failing job is exhausted at
+// a predictable time.
 func (h *harness) runJobs() {
 	h.recovery = dedupe.AtLeastOnce()
 	h.attempts = 1
@@ -178,7 +179,7 @@ func (h *harness) sendBody(body string) {
 	h.sent++
 }
 
-// tick lets one minute pass, with its traffic. Then the monitoring reads the metrics.
+// tick sends one minute's traffic, advances the clock by a minute, and collects the metrics.
 func (h *harness) tick() {
 	h.send(h.traffic, "acme", h.fault)
 	time.Sleep(time.Minute)
@@ -191,7 +192,7 @@ func (h *harness) tick() {
 	}
 }
 
-// listed reports whether an operation is on the attention list, or waits for a relay.
+// listed reports whether any operation is on the attention list or is waiting for a relay.
 func (h *harness) listed() bool {
 	for _, q := range []store.Query{{Attention: true}, {AwaitingRelay: true}} {
 		for _, rec := range must(h.records.Store.List(h.t.Context(), q)).Records {
@@ -203,12 +204,12 @@ func (h *harness) listed() bool {
 	return false
 }
 
-// records is a store that can break in several ways.
+// records is a store that can simulate several kinds of failure.
 type records struct {
 	*memstore.Store
 
 	down, cannotList atomic.Bool
-	unusable         sync.Map // by the id of the key
+	unusable         sync.Map // key IDs of the records that cannot be read or written
 }
 
 func (r *records) check(key store.Key) error {
@@ -269,7 +270,7 @@ type broker interface {
 	send(group, body string)
 }
 
-// sqsQueue has the settings of the Terraform module.
+// sqsQueue is a fake SQS queue with the same settings as in the Terraform module.
 type sqsQueue struct {
 	t       *testing.T
 	client  *awssqs.Client
@@ -296,7 +297,7 @@ func (q *sqsQueue) send(_, body string) {
 	must(q.client.SendMessage(q.t.Context(), &awssqs.SendMessageInput{QueueUrl: &q.url, MessageBody: &body}))
 }
 
-// poll is one turn of Lambda's event source mapping. It returns nil if there is no message.
+// poll simulates one poll by Lambda's event source mapping. It returns the event, or nil if there are no messages.
 func (q *sqsQueue) poll(ctx context.Context, batch int32) json.RawMessage {
 	out, err := q.client.ReceiveMessage(ctx, &awssqs.ReceiveMessageInput{
 		QueueUrl: &q.url, MaxNumberOfMessages: batch, WaitTimeSeconds: 20, VisibilityTimeout: 180,
@@ -315,7 +316,7 @@ func (q *sqsQueue) poll(ctx context.Context, batch int32) json.RawMessage {
 	return must(json.Marshal(map[string]any{"Records": all}))
 }
 
-// topic has no retry topic.
+// topic is a fake Kafka topic whose consumers have no retry topic configured.
 type topic struct {
 	t        *testing.T
 	producer *kgo.Client

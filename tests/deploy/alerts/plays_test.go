@@ -14,14 +14,14 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A play changes a harness in which one worker handles two messages a minute.
+// A play is a set of hooks that modify the baseline, in which one worker handles two messages per minute.
 type play struct {
 	prepare func(*harness) // runs before the worker starts
-	begin   func(*harness) // runs after some good minutes
-	each    func(*harness) // runs in each minute from then on
+	begin   func(*harness) // runs once, after the warm-up
+	each    func(*harness) // runs every minute after begin
 }
 
-// incidents has a play for each row of the table, under the text of its first column.
+// incidents holds a scenario for each row of the coverage table, keyed by the text of the first column.
 var incidents = map[string]play{
 	"Every worker is gone": {begin: (*harness).stopAll},
 	"Workers crash again and again": {
@@ -29,7 +29,7 @@ var incidents = map[string]play{
 			w.stopAll()
 			w.fault = fails
 		},
-		each: func(w *harness) { // Kubernetes waits up to five minutes between two starts.
+		each: func(w *harness) { // Kubernetes waits up to five minutes between restarts.
 			w.stopAll()
 			if w.minute%5 == 0 {
 				w.start()
@@ -74,7 +74,8 @@ var incidents = map[string]play{
 	},
 	"One message holds back its partition's offset": {begin: func(w *harness) { w.send(1, "acme", fails) }},
 	"Half of SQS's limit of messages is in flight": {
-		// The queue gets this much from a worker only in hours. TestMessagesOfAnOutageStayInFlight shows how.
+		// Inject the metric, because a worker would take hours to put this many messages in flight.
+		// TestMessagesOfAnOutageStayInFlight shows how they accumulate.
 		each: func(w *harness) {
 			w.cloudWatch.Add("ApproximateNumberOfMessagesNotVisible", time.Now().Add(time.Minute), 60_001)
 		},
@@ -130,7 +131,7 @@ var incidents = map[string]play{
 	},
 }
 
-// serviceAlone replaces the worker by a service without a consumer.
+// serviceAlone replaces the worker with a service that has no consumer.
 func serviceAlone(w *harness) *dedupe.Client {
 	w.stopAll()
 	return w.startService()
@@ -140,7 +141,7 @@ func findsNothing(context.Context, reconcile.Query) (id string, found bool, err 
 	return "", false, errBroken
 }
 
-// calm has what must page nobody, on any platform.
+// calm holds the scenarios that must not trigger a page.
 var calm = map[string]play{
 	"steady traffic": {},
 	"an idle queue":  {begin: func(w *harness) { w.traffic = 0 }},
@@ -189,13 +190,14 @@ var calm = map[string]play{
 	},
 }
 
-// These are not played on Lambda. Its schedule never stops, and it cannot tell one failing message from an outage.
+// These scenarios are skipped on Lambda, where scheduled invocations never stop and the alarms cannot distinguish a
+// single failing message from an outage.
 const (
 	scaleToZero = "scale to zero"
 	oneFailing  = "one failing message on a quiet queue"
 )
 
-// alone ends the traffic with one faulty message.
+// alone returns a hook that stops the regular traffic and sends a single message with the given fault.
 func alone(fault string) func(*harness) {
 	return func(w *harness) {
 		w.traffic = 0
@@ -203,8 +205,8 @@ func alone(fault string) func(*harness) {
 	}
 }
 
-// abandon claims an operation and begins its step.
-// The process then loses its store permanently, which looks like a kill.
+// abandon simulates a process that is killed during a step. It claims an operation, starts the step, and then
+// permanently loses access to the store.
 func abandon(w *harness) {
 	doomed := &records{Store: w.records.Store}
 	client := must(dedupe.NewClient(doomed, dedupe.Config{Logger: slog.New(slog.DiscardHandler)}))

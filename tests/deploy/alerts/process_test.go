@@ -28,12 +28,12 @@ import (
 	"github.com/claimonce/claimonce/ops/telemetry"
 )
 
-// A process is a container, or a function with its triggers.
+// A process simulates either a container or a Lambda function with its triggers.
 type process struct {
 	instance string
-	worker   *consumer.Consumer   // of a container that has one
-	registry *prometheus.Registry // of a container
-	printed  *bufio.Reader        // the standard output of a function
+	worker   *consumer.Consumer   // set only for a container that runs a consumer
+	registry *prometheus.Registry // set only for a container
+	printed  *bufio.Reader        // standard output; set only for a Lambda function
 
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -67,7 +67,7 @@ func (p *process) newTelemetry() *telemetry.Telemetry {
 	}))
 }
 
-// start starts a worker on the harness's platform. The changes apply to a container.
+// start starts a worker on the harness's platform. The config changes are ignored on Lambda.
 func (h *harness) start(changes ...func(*consumer.Config)) *process {
 	p, ctx := h.newProcess()
 	if h.platform == onLambda {
@@ -104,10 +104,11 @@ func (h *harness) startService() *dedupe.Client {
 	return client
 }
 
-// stdout guards os.Stdout, which a function takes for its metrics when it is built.
+// stdout guards os.Stdout, which onlambda.SQS captures as the destination for its metrics.
 var stdout sync.Mutex
 
-// startFunction uses the defaults of the Terraform module: a timeout of 30 s, and a scheduled run every five minutes.
+// startFunction simulates a Lambda function with the Terraform module's defaults: a 30-second timeout and a scheduled
+// invocation every five minutes.
 func (h *harness) startFunction(ctx context.Context, p *process) {
 	path := filepath.Join(h.t.TempDir(), "stdout")
 	out, in := must(os.Create(path)), must(os.Open(path))
@@ -127,7 +128,7 @@ func (h *harness) startFunction(ctx context.Context, p *process) {
 	invoke := func(event json.RawMessage) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 		defer cancel()
-		_ = function(ctx, event) // It deletes what it finishes.
+		_ = function(ctx, event) // The function deletes finished messages itself.
 	}
 	p.running.Go(func() {
 		q, _ := h.broker.(*sqsQueue)
@@ -144,7 +145,7 @@ func (h *harness) startFunction(ctx context.Context, p *process) {
 	})
 }
 
-// report gives the process's metrics to the monitoring.
+// report adds the process's metrics to the harness's CloudWatch or Prometheus samples.
 func (p *process) report(w *harness) {
 	if p.printed != nil {
 		p.readEmbedded(w)
@@ -156,14 +157,14 @@ func (p *process) report(w *harness) {
 
 const (
 	startTime   = "claimonce_start_time_seconds"
-	bubbleEpoch = 946684800 // The clock of synctest begins at this Unix time, and that of promtool at 0.
+	bubbleEpoch = 946684800 // The synctest clock starts at this Unix time, whereas promtool's starts at 0.
 )
 
 func (p *process) scrape(w *harness) {
 	for _, family := range must(p.registry.Gather()) {
 		for _, m := range family.GetMetric() {
 			if m.GetHistogram() != nil {
-				continue // No alert reads one.
+				continue // No alert uses histograms.
 			}
 			labels := []string{`job="refunds"`, fmt.Sprintf("instance=%q", p.instance)}
 			if w.scalesToZero {
@@ -184,7 +185,7 @@ func (p *process) scrape(w *harness) {
 	}
 }
 
-// readEmbedded publishes the lines in CloudWatch's embedded metric format.
+// readEmbedded parses the function's output as CloudWatch embedded metric format and records the samples.
 func (p *process) readEmbedded(w *harness) {
 	for {
 		line, err := p.printed.ReadBytes('\n')
