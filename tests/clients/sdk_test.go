@@ -28,14 +28,14 @@ func retrying(client *http.Client) *http.Client {
 
 func TestRetryableHTTPPaysOnce(t *testing.T) {
 	t.Parallel()
-	for name, first := range map[string]http.HandlerFunc{"500": status(500), "429": status(429), "cut": cut} {
+	for name, first := range map[string]http.HandlerFunc{"500": status(500), "429": status(429), "dropped": cut} {
 		onBothProtocols(t, name, func(t *testing.T, protocol int) {
 			wantNoRetry(t, func() (*bank, call) {
 				b := newBank(t, protocol, first)
 				return b, func(ctx context.Context) error { return post(ctx, retrying(b.Client()), b.URL) }
 			})
 		})
-		onBothProtocols(t, name+", without the cancellation", func(t *testing.T, protocol int) {
+		onBothProtocols(t, name+", with context.WithoutCancel", func(t *testing.T, protocol int) {
 			wantNoRetry(t, func() (*bank, call) {
 				b := newBank(t, protocol, first)
 				return b, func(ctx context.Context) error {
@@ -49,8 +49,8 @@ func TestRetryableHTTPPaysOnce(t *testing.T) {
 func TestStripePaysOnce(t *testing.T) {
 	t.Parallel()
 	for name, first := range map[string]http.HandlerFunc{
-		"a gateway's 502": func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "", http.StatusBadGateway) },
-		"cut":             cut,
+		"502 from a gateway": func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "", http.StatusBadGateway) },
+		"dropped":            cut,
 	} {
 		onBothProtocols(t, name, func(t *testing.T, protocol int) {
 			wantNoRetry(t, func() (*bank, call) {
@@ -144,7 +144,7 @@ func TestOAuthTokenFromTheProvidersHost(t *testing.T) {
 		want     store.State
 		payments int32
 	}{
-		"another context":    {func(context.Context) context.Context { return t.Context() }, completed, 1},
+		"unrelated context":  {func(context.Context) context.Context { return t.Context() }, completed, 1},
 		"provider.ReadOnly":  {provider.ReadOnly, completed, 1},
 		"the step's context": {func(step context.Context) context.Context { return step }, unknown, 0},
 	} {
@@ -171,9 +171,9 @@ func TestOAuthProbesItsStyleAtAnotherHost(t *testing.T) {
 		want     store.State
 		payments int32
 	}{
-		"no remedy":         {oauth2.AuthStyleAutoDetect, same, unknown, 0},
-		"an AuthStyle":      {oauth2.AuthStyleInParams, same, completed, 1},
-		"provider.ReadOnly": {oauth2.AuthStyleAutoDetect, provider.ReadOnly, completed, 1},
+		"no workaround":      {oauth2.AuthStyleAutoDetect, same, unknown, 0},
+		"explicit AuthStyle": {oauth2.AuthStyleInParams, same, completed, 1},
+		"provider.ReadOnly":  {oauth2.AuthStyleAutoDetect, provider.ReadOnly, completed, 1},
 	} {
 		onBothProtocols(t, name, func(t *testing.T, protocol int) {
 			b, login := newBank(t, protocol, nil), newBank(t, protocol, nil)
@@ -222,7 +222,7 @@ func TestDigestChallengeMustBeFetchedWithReadOnly(t *testing.T) {
 		readFirst bool
 		want      store.State
 		payments  int32
-	}{"no remedy": {false, unknown, 0}, "a read comes first": {true, completed, 1}} {
+	}{"no workaround": {false, unknown, 0}, "read-only request first": {true, completed, 1}} {
 		onBothProtocols(t, name, func(t *testing.T, protocol int) {
 			b := newBank(t, protocol, nil)
 			b.routes.HandleFunc("/digest/{what}", func(w http.ResponseWriter, r *http.Request) {
@@ -251,7 +251,7 @@ func TestDigestChallengeMustBeFetchedWithReadOnly(t *testing.T) {
 func TestWhatIsNotProtected(t *testing.T) {
 	t.Parallel()
 	for name, contextOf := range map[string]func(step context.Context) context.Context{
-		"another context":   func(context.Context) context.Context { return t.Context() },
+		"unrelated context": func(context.Context) context.Context { return t.Context() },
 		"provider.ReadOnly": provider.ReadOnly,
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 	"testing"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write api.txt anew")
+var rewrite = flag.Bool("rewrite", false, "regenerate api.txt and the tables in docs/configuration.md")
 
 // The doc comment of every public package must contain exactly one of these sentences.
 const (
@@ -94,12 +94,12 @@ func TestPromisedAPI(t *testing.T) {
 	want := strings.Split(strings.TrimSpace(string(list)), "\n")
 	for _, name := range want {
 		if !slices.Contains(got, name) {
-			t.Errorf("gone, which breaks users (say so in CHANGELOG.md, and run make golden): %s", name)
+			t.Errorf("breaking change to promised API (note it in CHANGELOG.md and run make golden): %s", name)
 		}
 	}
 	for _, name := range got {
 		if !slices.Contains(want, name) {
-			t.Errorf("new (run make golden to promise it): %s", name)
+			t.Errorf("new API is not in api.txt (run make golden to add it): %s", name)
 		}
 	}
 }
@@ -120,7 +120,7 @@ func TestPromisedNamesNeedOnlyPromisedTypes(t *testing.T) {
 		for _, m := range qualifiedName.FindAllStringSubmatch(line, -1) {
 			declaration := regexp.MustCompile(`\b` + m[1] + `: (type|const) ` + m[2] + `\b`)
 			if ours[m[1]] && !declaration.Match(list) {
-				t.Errorf("%s is not promised, but this needs it: %s", m[0], line)
+				t.Errorf("%s is not promised, but this promised declaration uses it: %s", m[0], line)
 			}
 		}
 	}

@@ -53,7 +53,7 @@ func TestCommitsOfVersion01AreRead(t *testing.T) {
 	for _, c := range read[[]commit](t, "commits.json") {
 		delivered, due := c.resume(c.Metadata)
 		if !slices.Equal(delivered, c.Open) || !maps.EqualFunc(due, c.Due, time.Time.Equal) {
-			t.Errorf("%s: got the records %v, due at %v, want %v and %v", c.Name, delivered, due, c.Open, c.Due)
+			t.Errorf("%s: got records %v, due at %v, want %v and %v", c.Name, delivered, due, c.Open, c.Due)
 		}
 	}
 }
@@ -89,7 +89,7 @@ func TestCommitOfAnUnknownVersionSkipsAndDelaysNothing(t *testing.T) {
 		for _, version := range []string{"claimonce2.", "claimonce10.", ""} {
 			delivered, due := c.resume(version + strings.TrimPrefix(c.Metadata, "claimonce1."))
 			if int64(len(delivered)) != c.Records || len(due) > 0 {
-				t.Errorf("%s, version %q: got %d records with %d delays, want all %d at once",
+				t.Errorf("%s, version %q: got %d records with %d delays, want all %d with no delay",
 					c.Name, version, len(delivered), len(due), c.Records)
 			}
 		}

@@ -55,7 +55,7 @@ func TestConfigurationPageListsEverySetting(t *testing.T) {
 		}
 		for _, s := range settings {
 			if s.defaultValue == "" || s.purpose == "" {
-				t.Errorf(`%s.%s: its comment needs a purpose, and "The default is …" or "Required."`, name, s.name)
+				t.Errorf(`%s.%s: doc comment needs a purpose and "The default is …" or "Required."`, name, s.name)
 			}
 		}
 	}

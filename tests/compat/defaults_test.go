@@ -49,7 +49,7 @@ func TestDocumentedDefaultsAreApplied(t *testing.T) {
 				got = []int64{value.Int()}
 			}
 			if !slices.Equal(got, want) {
-				t.Errorf("%s: appliedDefaults finds %v, the comment says %q = %v", name, got, s.defaultValue, want)
+				t.Errorf("%s: applied default is %v, but the comment says %q = %v", name, got, s.defaultValue, want)
 			}
 		}
 	}

@@ -134,7 +134,7 @@ func TestEveryPublicDurationRejectsANumberWithoutAUnit(t *testing.T) {
 		for name, err := range errs {
 			tried[name] = true
 			if !strings.Contains(fmt.Sprint(err), "without a unit") {
-				t.Errorf("%s: got %v, want the error of configcheck.CheckMissingTimeUnit", name, err)
+				t.Errorf("%s: got %v, want the error from configcheck.CheckMissingTimeUnit", name, err)
 			}
 		}
 	}
@@ -149,7 +149,7 @@ func TestEveryPublicDurationRejectsANumberWithoutAUnit(t *testing.T) {
 			name := strings.TrimSuffix(folder+"."+m[1]+"."+m[2], ".")
 			covers := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
 			if !tried[name] && !slices.ContainsFunc(uncheckedDurations, covers) {
-				t.Errorf("%s: check it with configcheck.CheckMissingTimeUnit and try it here, "+
+				t.Errorf("%s: validate it with configcheck.CheckMissingTimeUnit and cover it in this test, "+
 					"or add it to uncheckedDurations",
 					name)
 			}

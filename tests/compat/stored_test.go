@@ -107,7 +107,7 @@ func TestShippedMigrationsNeverChange(t *testing.T) {
 			want, err := os.ReadFile(pin)
 			need(t, err)
 			if got, err := fs.ReadFile(files, name); err != nil || !bytes.Equal(got, want) {
-				t.Errorf("%s differs from %s (%v): undo the change, and add a migration", name, pin, err)
+				t.Errorf("%s differs from %s (%v): revert the change and add a new migration", name, pin, err)
 			}
 		}
 		shipped, err := fs.Glob(files, "*")

@@ -67,14 +67,14 @@ func TestMarkersOfVersion01StayTheSame(t *testing.T) {
 	pinned := read[struct{ DecodeError, UnverifiedOperator string }](t, "markers.json")
 
 	if got := engine.WrapDecodeError(errors.New("secret")).Error(); got != pinned.DecodeError {
-		t.Errorf("got the reason %q, want %q", got, pinned.DecodeError)
+		t.Errorf("got reason %q, want %q", got, pinned.DecodeError)
 	}
 	if got := engine.RedactDecodeError(pinned.DecodeError); strings.Contains(got, "secret") {
 		t.Errorf("got %q, want the decoder's error to be hidden", got)
 	}
 
 	if got := (audit.Entry{Operator: "alice"}).AsUnverified().Operator; got != pinned.UnverifiedOperator {
-		t.Errorf("got the operator %q, want %q", got, pinned.UnverifiedOperator)
+		t.Errorf("got operator %q, want %q", got, pinned.UnverifiedOperator)
 	}
 	if !(audit.Entry{Operator: pinned.UnverifiedOperator}).IsUnverified() {
 		t.Errorf("got a verified entry for the operator %q, want an unverified one", pinned.UnverifiedOperator)

@@ -17,10 +17,10 @@ func TestModuleDeploysAndItsPoliciesHold(t *testing.T) {
 	d := newDeployment(t)
 	out := d.terraform(t, "apply", "-auto-approve")
 	if _, warning, found := bytes.Cut(out, []byte("Warning:")); found {
-		t.Errorf("the apply warns:%s", warning)
+		t.Errorf("terraform apply printed a warning:%s", warning)
 	}
 	if bytes.Contains(out, []byte("the-banks-secret")) {
-		t.Error("the plan shows a secret of the function's environment")
+		t.Error("the plan reveals a secret from the function's environment")
 	}
 	check(t, json.Unmarshal(d.terraform(t, "output", "-json", "deployment"), d))
 
@@ -38,7 +38,7 @@ func TestModuleDeploysAndItsPoliciesHold(t *testing.T) {
 	d.read(t, "dynamodb:ListTables", "{}", &left)
 	d.read(t, "sqs:ListQueues", "{}", &left)
 	if len(left.TableNames)+len(left.QueueURLs) > 0 {
-		t.Errorf("destroy has left %+v", left)
+		t.Errorf("terraform destroy left resources behind: %+v", left)
 	}
 }
 
@@ -79,7 +79,7 @@ func (d *deployment) schedule(t *testing.T) {
 	var rule struct{ State string }
 	d.read(t, "events:DescribeRule", schedule, &rule)
 	if rule.State != "ENABLED" {
-		t.Errorf("the schedule is %s", rule.State)
+		t.Errorf("got schedule state %s, want ENABLED", rule.State)
 	}
 }
 
@@ -101,7 +101,7 @@ func (d *deployment) warmThroughput(t *testing.T) {
 
 	d.terraform(t, "apply", "-auto-approve", "-var=warm_write_units=30000")
 	if !slices.Equal(d.wantWarmWrites(t, 30000), ids) || len(d.logged("index deleted")) > 0 {
-		t.Error("an increase has replaced a table or the index")
+		t.Error("raising the warm throughput replaced a table or the index")
 	}
 }
 
@@ -123,7 +123,7 @@ func (d *deployment) wantWarmWrites(t *testing.T, want int) (ids []string) {
 		}
 		for _, part := range append(out.Table.GlobalSecondaryIndexes, out.Table) {
 			if got := part.WarmThroughput.WriteUnitsPerSecond; got != want {
-				t.Errorf("%s %s is ready for %d write units, want %d", name, part.IndexName, got, want)
+				t.Errorf("%s %s: got %d warm write units, want %d", name, part.IndexName, got, want)
 			}
 		}
 	}

@@ -26,7 +26,7 @@ const (
 )
 
 var (
-	errLost   = errors.New("the bank's response is lost")
+	errLost   = errors.New("the bank's response was lost")
 	scanOften = reconcile.Config{ScanInterval: 20 * time.Second}
 )
 
@@ -111,7 +111,7 @@ func (d *deployment) reconciler(t *testing.T) {
 			return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return "", errLost })
 		})
 	if !errors.Is(err, errLost) {
-		t.Fatalf("got %v, want the lost response", err)
+		t.Fatalf("got %v, want errLost", err)
 	}
 
 	background(t, must(reconcile.New(clientOf("reconciler"), key.Operation, recovery, scanOften)).Run)
@@ -133,7 +133,7 @@ func (d *deployment) operator(t *testing.T) {
 		{"viewer", "decisions", "reopened"},
 	} {
 		if out := d.claimonce(t, c.user, strings.Fields(c.command)...); !strings.Contains(out, c.want) {
-			t.Errorf("%s: got\n%swant %q in it", c.command, out, c.want)
+			t.Errorf("%s: got\n%swant it to contain %q", c.command, out, c.want)
 		}
 	}
 	d.awaitCall(t, "operator", "sqs:DeleteMessage", "refunds-dlq")
@@ -166,7 +166,7 @@ func (d *deployment) denials(t *testing.T) {
 	} {
 		_, err := d.call(t.Context(), c.denied, c.action, c.body)
 		if !strings.Contains(fmt.Sprint(err), "AccessDenied") || len(d.logged("denied "+c.denied+" "+c.action)) == 0 {
-			t.Errorf("%s, %s %s: got %v, want a denial that is logged", c.denied, c.action, c.body, err)
+			t.Errorf("%s, %s %s: got %v, want a logged AccessDenied", c.denied, c.action, c.body, err)
 		}
 		if _, err := d.call(t.Context(), c.allowed, c.action, c.body); err != nil {
 			t.Errorf("%s, %s: %v", c.allowed, c.body, err)
@@ -175,6 +175,6 @@ func (d *deployment) denials(t *testing.T) {
 
 	_, err := d.command(t.Context(), "refund", d.cli, "doctor", "-o", "payout", "--queue", d.Queues["refunds"])
 	if !strings.Contains(fmt.Sprint(err), "PutItem") {
-		t.Errorf("doctor, with the policy of another operation: got %v, want it to name PutItem", err)
+		t.Errorf("doctor with another operation's policy: got %v, want an error that mentions PutItem", err)
 	}
 }

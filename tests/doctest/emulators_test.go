@@ -13,7 +13,7 @@ func TestEmulatorsWarningsAreKnownToCI(t *testing.T) {
 	warnings := regexp.MustCompile("(?m)^\\| (\\w+) \\| .+ \\| (`.+`) \\|$").
 		FindAllStringSubmatch(read(t, "../README.md"), -1)
 	if len(warnings) == 0 {
-		t.Fatal("got no warning that names a check, want some")
+		t.Fatal("tests/README.md has no emulator warning that refers to a check")
 	}
 	promises := read(t, "../../adapters/sqs/testdata/servers.txt")
 	for _, w := range warnings {
@@ -22,7 +22,7 @@ func TestEmulatorsWarningsAreKnownToCI(t *testing.T) {
 		for id := range strings.SplitSeq(strings.ReplaceAll(w[2], "`", ""), ", ") {
 			promise := regexp.MustCompile(`(?m)^` + server + ` \| \w+ \| ` + regexp.QuoteMeta(id) + ` \|`)
 			if !strings.Contains(facts, "\n"+id+" ") && !promise.MatchString(promises) {
-				t.Errorf("the page warns of %q on %s, but no list has that difference", id, server)
+				t.Errorf("tests/README.md warns about %q on %s, which is not listed as a known difference", id, server)
 			}
 		}
 	}

@@ -88,7 +88,7 @@ func TestRetryAfterATimeoutSendsTheSameDownstreamKey(t *testing.T) {
 		}
 	}
 	if len(bank.keys) != 2 || bank.keys[0] != bank.keys[1] {
-		t.Errorf("the provider got the keys %q, want one key twice", bank.keys)
+		t.Errorf("the provider received keys %q, want the same key twice", bank.keys)
 	}
 }
 
@@ -119,7 +119,7 @@ func TestFoundChargeStaysListedUntilTheClientRetries(t *testing.T) {
 			t.Errorf("got %+v and %v, want a record that needs attention, with a completed step", rec, err)
 		}
 		if got := postPayment(t.Context(), route); got != http.StatusCreated || len(bank.keys) != 1 {
-			t.Errorf("the retry: got status %d after %d charges, want 201 after 1", got, len(bank.keys))
+			t.Errorf("retry: got status %d after %d charges, want 201 after 1", got, len(bank.keys))
 		}
 	})
 }

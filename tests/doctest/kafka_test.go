@@ -90,7 +90,7 @@ func (k *cluster) work(cfg consumer.Config) (dead []string) {
 func (k *cluster) wantEffects(want ...string) {
 	k.t.Helper()
 	if !slices.Equal(k.effects, want) {
-		k.t.Errorf("got the effects %q, want %q", k.effects, want)
+		k.t.Errorf("got effects %q, want %q", k.effects, want)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestTopicPicksTheRouteAndTopicsOfOneRouteShareTheirKeys(t *testing.T) {
 		k.cfg.MoreTopics = []string{"orders.us", "returns"}
 		cfg.Source = kafka.Topic("orders.eu", k.cfg)
 		if dead := k.work(cfg); len(dead) > 0 {
-			t.Errorf("got the dead letters %q, want none", dead)
+			t.Errorf("got dead letters %q, want none", dead)
 		}
 		slices.Sort(k.effects) // There is no ordering across topics.
 		k.wantEffects("refund order-17 from returns", "ship order-17 for ann", "ship order-18 for ann")
@@ -184,7 +184,7 @@ func TestTombstoneIsDeadLetteredWithAdvice(t *testing.T) {
 		k.produce("customers", "change-1", nil)
 		dead := k.work(k.saver())
 		if len(dead) != 2 || strings.Count(strings.Join(dead, "\n"), "SkipTombstones") != 2 {
-			t.Errorf("got the dead letters %q, want two that name SkipTombstones", dead)
+			t.Errorf("got dead letters %q, want two that mention SkipTombstones", dead)
 		}
 		k.wantEffects()
 	})
@@ -196,7 +196,7 @@ func TestSkippedTombstoneLeavesNoDeadLetter(t *testing.T) {
 		k.produceTwoLives()
 		k.cfg.SkipTombstones = true
 		if dead := k.work(k.saver()); len(dead) > 0 {
-			t.Errorf("got the dead letters %q, want none", dead)
+			t.Errorf("got dead letters %q, want none", dead)
 		}
 		k.wantEffects("save", "save")
 	})
@@ -247,12 +247,12 @@ func TestMessageIDAsKeyIsRejectedOnKafka(t *testing.T) {
 		for name, cfg := range map[string]consumer.Config{
 			"no routes": {Key: id, Operation: "save", Handler: save, Recovery: recovery},
 			"inherited": {Key: id, Routes: []consumer.Route{{Operation: "save", Handler: save, Recovery: recovery}}},
-			"a route's": {Routes: []consumer.Route{{Key: id, Operation: "save", Handler: save, Recovery: recovery}}},
+			"per route": {Routes: []consumer.Route{{Key: id, Operation: "save", Handler: save, Recovery: recovery}}},
 		} {
 			cfg.Store = memstore.New()
 			for _, cfg.Source = range []queue.Source{topic, struct{ queue.Source }{topic}, silentWrapper{topic}} {
 				if _, err := consumer.New(cfg); !strings.Contains(fmt.Sprint(err), "keys.md#messages-without-a-key") {
-					t.Errorf("%s, %T: got %v, want a rejection that names a working key", name, cfg.Source, err)
+					t.Errorf("%s, %T: got %v, want an error that suggests a usable key", name, cfg.Source, err)
 				}
 			}
 		}

@@ -27,7 +27,7 @@ func wantLastReason(t *testing.T, cfg consumer.Config, want string, messages ...
 	w := consumertest.New(t)
 	w.Run(cfg, messages...)
 	if got := w.Outcomes[len(messages)-1]; got.Reason != want {
-		t.Errorf("got %+v, want the reason %q", got, want)
+		t.Errorf("got %+v, want reason %q", got, want)
 	}
 }
 

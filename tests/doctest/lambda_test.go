@@ -72,9 +72,9 @@ func TestRequestThatOutlastsItsStep(t *testing.T) {
 		setHandler                func(*consumer.Config, *frozenBank)
 		whileFrozen, afterThawing int // expected number of refunds
 	}{
-		"without its context, it is still running": {refundWithoutItsContext, 0, 1},
-		"in a goroutine, it pays twice":            {refundInAGoroutine, 1, 2},
-		"called directly, it is cut off":           {refundDirectly, 1, 1},
+		"call that ignores cancellation keeps running": {refundWithoutItsContext, 0, 1},
+		"call in a goroutine pays twice":               {refundInAGoroutine, 1, 2},
+		"direct call is canceled":                      {refundDirectly, 1, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -23,7 +23,7 @@ func TestLinksInErrorsAlertsAndCommentsResolve(t *testing.T) {
 			}
 		}
 		if links == 0 {
-			t.Errorf("got no link in the files *%s, want some", suffix)
+			t.Errorf("found no links in *%s files, want at least one", suffix)
 		}
 	}
 }

@@ -45,7 +45,7 @@ func TestBasicKafkaConsumerSkipsADuplicateAndNeedsAKey(t *testing.T) {
 			k.produce("orders.eu", key, []byte("{}"))
 		}
 		if dead := k.work(basicKafkaConsumer(k)); len(dead) != 1 {
-			t.Errorf("got the dead letters %q, want one", dead)
+			t.Errorf("got dead letters %q, want one", dead)
 		}
 		k.wantEffects("ship order-17 for ann")
 	})
@@ -61,7 +61,7 @@ func TestKafkaPositionAsKeyRunsEachRecordThatIsSent(t *testing.T) {
 			return fmt.Sprintf("%s@%d", m.ID, m.SentAt.UnixMilli()), false, nil // m.ID is topic/partition/offset.
 		})
 		if dead := k.work(cfg); len(dead) != 0 || len(k.effects) != 2 {
-			t.Errorf("got the dead letters %q and the effects %q, want none and two", dead, k.effects)
+			t.Errorf("got dead letters %q and effects %q, want no dead letters and two effects", dead, k.effects)
 		}
 	})
 }

@@ -64,7 +64,7 @@ func TestLogShowsFailuresKeysAndDuplicates(t *testing.T) {
 		if !slices.ContainsFunc(strings.Split(log, "\n"), func(line string) bool {
 			return strings.Contains(line, `"msg":"`+message+`"`) && strings.Contains(line, field)
 		}) {
-			t.Errorf("no line %q has %s:\n%s", message, field, log)
+			t.Errorf("no log line with message %q contains %s:\n%s", message, field, log)
 		}
 	}
 }

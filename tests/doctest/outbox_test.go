@@ -81,7 +81,7 @@ func TestProducersKeyFindsTheStatusAndStopsAResend(t *testing.T) {
 		time.Sleep(time.Minute)
 		status, err := dedupe.StatusOf[string](ctx, deduper, dedupe.Key{Operation: "payout", ID: key.ID})
 		if err != nil || status.State != dedupe.StateCompleted {
-			t.Errorf("got the state %v and %v, want completed", status.State, err)
+			t.Errorf("got state %v and error %v, want completed", status.State, err)
 		}
 
 		_, err = client.SendMessage(ctx, &awssqs.SendMessageInput{

@@ -52,7 +52,7 @@ func payInterest(ctx context.Context, client *dedupe.Client, bank InterestBank, 
 			switch reply.Action {
 			case dedupe.ActionAck: // The interest was paid, by this run or another.
 			case dedupe.ActionRetry:
-				log.Printf("the interest of account %s is still open: %v", account, err)
+				log.Printf("interest payment for account %s is still pending: %v", account, err)
 				again = append(again, account)
 			case dedupe.ActionDeadLetter:
 				rejected = errors.Join(rejected, fmt.Errorf("account %s: %w", account, err))
@@ -61,7 +61,7 @@ func payInterest(ctx context.Context, client *dedupe.Client, bank InterestBank, 
 		open = again
 	}
 	if len(open) > 0 {
-		return errors.Join(rejected, fmt.Errorf("%d accounts are still open; run this day again", len(open)))
+		return errors.Join(rejected, fmt.Errorf("%d accounts are still pending; rerun for this day", len(open)))
 	}
 	return rejected
 }
@@ -142,8 +142,8 @@ func TestRestartedCronJobPaysEachAccountOnce(t *testing.T) {
 func TestCronJobFailsUnlessAllArePaid(t *testing.T) {
 	t.Parallel()
 	for want, response := range map[string]error{
-		"still open":  dedupe.NotCommitted(errors.New("busy")),
-		"account bob": dedupe.Permanent(errors.New("closed")),
+		"still pending": dedupe.NotCommitted(errors.New("busy")),
+		"account bob":   dedupe.Permanent(errors.New("closed")),
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			responses := map[string]error{"bob": response}

@@ -27,7 +27,7 @@ func TestEachGoBlockIsCompiled(t *testing.T) {
 	for _, page := range find(t, ".md") {
 		for _, block := range fenced.FindAllStringSubmatch(readCode(t, page), -1) {
 			if blocks++; !strings.Contains(code, block[1]) {
-				t.Errorf("no Go file has this block of %s:%s", page, block[1])
+				t.Errorf("no Go file contains this code block from %s:%s", page, block[1])
 			}
 		}
 	}
@@ -43,7 +43,7 @@ func TestProducersInOtherLanguagesAreTheTestedOnes(t *testing.T) {
 	for language, file := range map[string]string{"python": "refund.py", "js": "refund.mjs"} {
 		blocks := regexp.MustCompile("(?s)```"+language+"(\n.*?)```").FindAllStringSubmatch(page, -1)
 		if len(blocks) != 1 || !strings.Contains(read(t, "../compat/languages/"+file), blocks[0][1]) {
-			t.Errorf("got %d blocks of %s, want one that is whole lines of %s", len(blocks), language, file)
+			t.Errorf("got %d %s blocks, want one that matches whole lines of %s", len(blocks), language, file)
 		}
 	}
 }
@@ -55,7 +55,7 @@ func TestTestsThatPagesNameAreThere(t *testing.T) {
 	for _, page := range find(t, ".md") {
 		for _, m := range named.FindAllStringSubmatch(read(t, page), -1) {
 			if !there[m[1]] {
-				t.Errorf("%s names %s, which is no test", page, m[1])
+				t.Errorf("%s mentions %s, but no such test exists", page, m[1])
 			}
 		}
 	}
@@ -91,7 +91,7 @@ func find(t *testing.T, suffix string) (paths []string) {
 		return nil
 	})
 	if err != nil || len(paths) == 0 {
-		t.Fatalf("got %d files *%s and %v, want some and no error", len(paths), suffix, err)
+		t.Fatalf("got %d *%s files and error %v, want at least one file and no error", len(paths), suffix, err)
 	}
 	return paths
 }
@@ -123,7 +123,7 @@ func TestModulePageShowsCompiledCodeAndRealPackages(t *testing.T) {
 	block := regexp.MustCompile(`(?m)(^//\t.*\n)+`).FindString(page)
 	code := strings.ReplaceAll(strings.ReplaceAll(block, "//\t", ""), "\t", "")
 	if code == "" || !strings.Contains(readCode(t, "refund_test.go"), code) {
-		t.Errorf("no compiled file has this block of doc.go:\n%s", code)
+		t.Errorf("refund_test.go does not contain this code block from doc.go:\n%s", code)
 	}
 	module := regexp.MustCompile(`(?m)^module (.+)`).FindStringSubmatch(read(t, "../../go.mod"))[1]
 	for _, link := range regexp.MustCompile(`\[(\S+)\]`).FindAllStringSubmatch(page, -1) {

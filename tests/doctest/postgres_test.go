@@ -228,6 +228,6 @@ func TestLockedBalanceCoversOnlyOneOfTwoWithdrawals(t *testing.T) {
 	}
 	both.Wait()
 	if left := pgtest.QueryValue[int](t, w.pool, `SELECT balance FROM accounts`); left != 20 {
-		t.Errorf("got the balance %d, want 20", left)
+		t.Errorf("got balance %d, want 20", left)
 	}
 }

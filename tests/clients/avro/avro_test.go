@@ -85,12 +85,12 @@ func TestDuplicateIsRecognizedUnderAnySchema(t *testing.T) {
 		second []byte
 		reason string
 	}{
-		"a newer schema":    {second: encode(newer, "order-17", "1 Elm St")},
-		"an older schema":   {second: encode(older, "order-17", "1 Elm St")},
-		"another address":   {encode(newer, "order-17", "2 Oak St"), deadletter.KeyReuse},
-		"an unknown schema": {[]byte{0, 0, 0, 0, 99, 0}, deadletter.MalformedBody},
-		"a truncated value": {first[:8], deadletter.MalformedBody},
-		"no Avro":           {[]byte(`{"id":"order-17"}`), deadletter.MalformedBody},
+		"a newer schema":      {second: encode(newer, "order-17", "1 Elm St")},
+		"an older schema":     {second: encode(older, "order-17", "1 Elm St")},
+		"a different address": {encode(newer, "order-17", "2 Oak St"), deadletter.KeyReuse},
+		"an unknown schema":   {[]byte{0, 0, 0, 0, 99, 0}, deadletter.MalformedBody},
+		"a truncated value":   {first[:8], deadletter.MalformedBody},
+		"not Avro":            {[]byte(`{"id":"order-17"}`), deadletter.MalformedBody},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -100,7 +100,7 @@ func TestDuplicateIsRecognizedUnderAnySchema(t *testing.T) {
 			got := w.Outcomes
 			if got[0].Runs != 1 || got[1].Runs != 0 || got[1].Reason != c.reason ||
 				got[1].Status == consumertest.Waiting {
-				t.Errorf("got %+v, want one run, and then the reason %q", got, c.reason)
+				t.Errorf("got %+v, want only the first message to run and the second to have reason %q", got, c.reason)
 			}
 		})
 	}

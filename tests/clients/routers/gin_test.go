@@ -102,7 +102,7 @@ func TestGinStreamEndsCleanlyOnlyIfItIsRecorded(t *testing.T) {
 				_ = resp.Body.Close()
 			}
 			if (err == nil) != wantClean || wantClean && string(text) != "event:done\ndata:paid\n\n" {
-				t.Errorf("%s, HTTP/2 %t: got %q and %v, want a clean end: %t", order, http2, text, err, wantClean)
+				t.Errorf("%s, HTTP/2 %t: got %q and %v, want clean EOF: %t", order, http2, text, err, wantClean)
 			}
 		}
 	}

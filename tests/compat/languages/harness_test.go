@@ -160,7 +160,7 @@ func (s *site) work(n int, change func(*consumer.Config)) (events []consumer.Eve
 		case e := <-settled:
 			events = append(events, e)
 		case err := <-ended:
-			s.t.Fatalf("the worker ended with %v after %d of %d messages", err, len(events), n)
+			s.t.Fatalf("the worker exited with %v after %d of %d messages", err, len(events), n)
 		}
 	}
 	stop()

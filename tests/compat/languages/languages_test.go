@@ -33,7 +33,7 @@ func (s *site) wantPaid(want ...refund) {
 	s.t.Helper()
 	slices.SortFunc(s.paid, func(a, b refund) int { return strings.Compare(a.Order, b.Order) })
 	if !slices.Equal(s.paid, want) {
-		s.t.Errorf("got the refunds %+v, want %+v", s.paid, want)
+		s.t.Errorf("got refunds %+v, want %+v", s.paid, want)
 	}
 }
 
@@ -57,7 +57,7 @@ func (s *site) wantRejected(reason, advice string) {
 		s.t.Fatalf("got %+v, want a dead letter for %s", e, reason)
 	}
 	if detail := s.deadLetterDetail(); !strings.Contains(detail, advice) {
-		s.t.Errorf("got the detail %q, want %q in it", detail, advice)
+		s.t.Errorf("got detail %q, want it to contain %q", detail, advice)
 	}
 }
 
@@ -183,5 +183,5 @@ func (s *site) serveLocally(folder string) {
 			return
 		}
 	}
-	s.t.Fatal("setup -local ended before it was ready")
+	s.t.Fatal("setup -local exited before it was ready")
 }

@@ -92,12 +92,12 @@ func TestEachRowOfTheTableHasAPlay(t *testing.T) {
 	rows := table(t)
 	for name := range rows {
 		if _, ok := incidents[name]; !ok {
-			t.Errorf("the row %q has no play", name)
+			t.Errorf("coverage table row %q has no scenario", name)
 		}
 	}
 	for name := range incidents {
 		if len(rows[name].promises) == 0 {
-			t.Errorf("the play %q has no row", name)
+			t.Errorf("scenario %q has no row in the coverage table", name)
 		}
 	}
 }
@@ -113,7 +113,7 @@ func TestEachWayToBeStuckPagesInTime(t *testing.T) {
 				}
 				rec := record(t, on, incidents[name], r, promise.minutes+lasting)
 				deadline := rec.from + promise.minutes
-				t.Logf("the promise counts from minute %d of the trouble", rec.from-warmUp)
+				t.Logf("the alert deadline is measured from minute %d of the incident", rec.from-warmUp)
 				if promise.ofPrometheus() {
 					evaluate(t, rec, noPageUntil(warmUp), pages(promise.alert, deadline, rec.minutes))
 					return
@@ -121,7 +121,7 @@ func TestEachWayToBeStuckPagesInTime(t *testing.T) {
 				fired := rec.alarms[promise.alert]
 				for minute := deadline; minute <= rec.minutes; minute++ {
 					if !slices.Contains(fired, minute) || fired[0] <= warmUp {
-						t.Fatalf("got alarms in the minutes %v, want %s from %d", rec.alarms, promise.alert, deadline)
+						t.Fatalf("got alarms at %v, want %s from minute %d", rec.alarms, promise.alert, deadline)
 					}
 				}
 			})
@@ -140,7 +140,7 @@ func TestOrdinaryLifePagesNobody(t *testing.T) {
 				t.Parallel()
 				rec := record(t, on, p, row{}, 45)
 				if len(rec.alarms) > 0 {
-					t.Errorf("got alarms in the minutes %v, want none", rec.alarms)
+					t.Errorf("got alarms at minutes %v, want none", rec.alarms)
 				}
 				if on != onLambda && *promtool != "" {
 					evaluate(t, rec, noPageUntil(rec.minutes))
@@ -157,11 +157,11 @@ func TestOneExhaustedJobMakesATicketAndNoPage(t *testing.T) {
 			t.Parallel()
 			rec := record(t, on, play{prepare: (*harness).runJobs, begin: alone(fails)}, row{}, 60)
 			if len(rec.alarms) > 0 {
-				t.Errorf("got alarms in the minutes %v, want none", rec.alarms)
+				t.Errorf("got alarms at minutes %v, want none", rec.alarms)
 			}
 			ticket := alarmtest.ReadTerraformAlarms(t, "alarms.tf", "throttled")["dead_letters"]
 			if on == onLambda && !ticket.Fires(rec.cloudWatch, rec.ended) {
-				t.Error("got no ticket")
+				t.Error("the dead_letters ticket alarm did not fire")
 			}
 			if on != onLambda && *promtool != "" {
 				evaluate(t, rec, noPageUntil(rec.minutes), object{
@@ -216,7 +216,7 @@ func TestMessagesOfAnOutageStayInFlight(t *testing.T) {
 	})
 }
 
-var promtool = flag.String("promtool", "", "the path of Prometheus's promtool")
+var promtool = flag.String("promtool", "", "path to the promtool binary")
 
 // An object is a JSON object in a promtool test file.
 type object = map[string]any

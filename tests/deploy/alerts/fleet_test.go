@@ -81,7 +81,7 @@ func onlyPages(rec recording, labels ...string) object {
 func needPromtool(t *testing.T) {
 	t.Helper()
 	if *promtool == "" {
-		basetest.SkipToJob(t, "ecosystem/deploy", "this needs the flag -promtool")
+		basetest.SkipToJob(t, "ecosystem/deploy", "this test requires the -promtool flag")
 	}
 }
 
@@ -100,12 +100,12 @@ func TestPagesNameTheCauseAndNothingElse(t *testing.T) {
 		play
 		want []string
 	}{
-		"one worker without the provider":  {oneWorkerGets(unavailable), []string{handlerPage}},
+		"provider down for one worker":     {oneWorkerGets(unavailable), []string{handlerPage}},
 		"one worker with plain errors":     {oneWorkerGets(fails), []string{handlerPage}},
-		"one worker without the store":     {oneUnhealthy(loseStore), []string{storePage}},
+		"store down for one worker":        {oneUnhealthy(loseStore), []string{storePage}},
 		"one worker with unknown outcomes": {oneWorkerGets(timesOut), []string{handlerPage, slowedPage}},
 		"unknown outcomes":                 {incidents["Most outcomes are unknown"], []string{slowedPage}},
-		"an outage that ends":              {inFleet(outage), []string{providerPage}},
+		"a temporary outage":               {inFleet(outage), []string{providerPage}},
 	} {
 		for _, on := range []platform{onSQS, onKafka} {
 			t.Run(name+"/"+platforms[on], func(t *testing.T) {

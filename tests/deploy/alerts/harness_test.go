@@ -36,7 +36,7 @@ import (
 
 const operation = "refund"
 
-var errBroken = errors.New("it is broken")
+var errBroken = errors.New("injected failure")
 
 func must[T any](v T, err error) T {
 	if err != nil {
@@ -217,7 +217,7 @@ func (r *records) check(key store.Key) error {
 		return errBroken
 	}
 	if _, ok := r.unusable.Load(key.ID); ok {
-		return errors.New("a newer version has written this record")
+		return errors.New("this record was written by a newer version")
 	}
 	return nil
 }

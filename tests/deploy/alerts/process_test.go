@@ -81,7 +81,7 @@ func (h *harness) start(changes ...func(*consumer.Config)) *process {
 	p.worker = must(p.newTelemetry().NewConsumer(cfg))
 	p.running.Go(func() {
 		if err := p.worker.Run(ctx); err != nil {
-			h.t.Errorf("the worker has stopped: %v", err)
+			h.t.Errorf("the worker exited with an error: %v", err)
 		}
 	})
 	return p
