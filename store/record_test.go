@@ -11,7 +11,7 @@ import (
 
 func TestEveryFieldHasAStoredName(t *testing.T) {
 	t.Parallel()
-	records := fieldtest.RecordPerField(t) // It reports each field without a tag.
+	records := fieldtest.RecordPerField(t) // This fails the test if a field has no tag.
 	for _, name := range []string{
 		"unknown_effect", "heartbeat_at", "key.id", "steps.provider_id", "result.outbox_messages.body",
 	} {

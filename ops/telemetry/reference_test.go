@@ -22,7 +22,7 @@ const reference = "../../docs/metrics.md"
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the generated tables of docs/metrics.md")
 
-// It is not parallel, because with -rewrite it writes the page that other tests read.
+// This test does not run in parallel because, with -rewrite, it modifies a file that other tests read.
 func TestReferenceListsEveryMetricAndReason(t *testing.T) {
 	_, metrics := everything(t)
 	page := read(t, reference)
@@ -59,7 +59,8 @@ func metricRow(name, kind, help string, labels map[string]map[string]bool) strin
 	return fmt.Sprintf("| `%s` | %s | %s | %s |\n", name, strings.ToLower(kind), strings.Join(shown, ", "), help)
 }
 
-// reasonRows takes each meaning from the constant's comment, and the advice from the dead letters themselves.
+// reasonRows returns a table row for each dead-letter reason. The meaning comes from the constant's comment, and the
+// advice comes from dlqmeta.RedriveAdvice.
 func reasonRows(t *testing.T) string {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), "../../queue/deadletter/reason.go", nil, parser.ParseComments)
@@ -87,14 +88,14 @@ var (
 	pageName = regexp.MustCompile(`docs/([\w-]+\.md)(#[\w-]+)?`)
 )
 
-// toCell turns a comment or a message into a sentence of Markdown.
+// toCell formats a comment or message as a sentence for a Markdown table cell.
 func toCell(text string) string {
 	text = strings.TrimSuffix(strings.Join(strings.Fields(text), " "), ".")
 	text = cliFlag.ReplaceAllString(docLink.ReplaceAllString(text, "`$1`"), "`$0`")
 	return strings.ToUpper(text[:1]) + pageName.ReplaceAllString(text[1:], "[$1]($1$2)") + "."
 }
 
-// The meanings are written by hand, because several details depend on the request.
+// The table of HTTP problems is written by hand, because the detail text of several problems depends on the request.
 func TestReferenceListsEveryHTTPProblem(t *testing.T) {
 	t.Parallel()
 	listed := map[string]string{}

@@ -23,7 +23,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Two attempts of a producer, each with a trace of its own, and one key.
+// The traceparent headers of two attempts by a producer to send the same idempotency key.
 const (
 	firstTrace  = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 	secondTrace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
@@ -40,8 +40,8 @@ func textOf(s sdktrace.ReadOnlySpan, name string) string {
 	return ""
 }
 
-// The trace is the message's, the key is the operation's; a duplicate's span leads to the run that it repeats, also
-// on another worker.
+// Duplicates share a key, but each message has its own trace. A duplicate's span therefore links to the span of the
+// original run, even if that ran on another worker.
 func TestDuplicatesAreLinkedToTheFirstRun(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -53,7 +53,7 @@ func TestDuplicatesAreLinkedToTheFirstRun(t *testing.T) {
 			return "done", nil
 		}, consumer.Config{})
 		h.queue.Send(message("k", `{"amount":1}`, "traceparent", secondTrace))
-		h.work(time.Second, done, consumer.Config{}) // another worker
+		h.work(time.Second, done, consumer.Config{}) // The duplicate goes to a new worker.
 		spans := h.spansOf("k")
 		if len(spans) != 2 {
 			t.Fatalf("%d spans of the key, want one a delivery", len(spans))
@@ -81,7 +81,7 @@ func TestDuplicatesAreLinkedToTheFirstRun(t *testing.T) {
 	})
 }
 
-// A trace is no key: a message that has only that is rejected.
+// A message that has a trace ID but no idempotency key is rejected.
 func TestATraceIsNoKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -94,8 +94,8 @@ func TestATraceIsNoKey(t *testing.T) {
 	})
 }
 
-// Without a trace in the message, or if new ones are asked for, each delivery is a trace of its own, whatever started
-// the worker.
+// If the message has no trace context or NewRootSpans is set, each delivery starts a new trace, regardless of the
+// context in which the worker was started.
 func TestNewTraces(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -134,7 +134,7 @@ func TestSpanHasEachErrorOfTheHandler(t *testing.T) {
 	})
 }
 
-// Keys may hold personal data, and RedactErrors says that errors may too.
+// Keys may contain personal data, so spans must not include them. With RedactErrors, the same goes for error messages.
 func TestSpansHoldNoSecrets(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -164,7 +164,7 @@ func TestSpansHoldNoSecrets(t *testing.T) {
 	})
 }
 
-// Without a consumer it is the caller's own span that is linked.
+// When Do is called without a consumer, the link is added to the caller's span.
 func TestDoIsLinkedToo(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, telemetry.Config{})
@@ -191,7 +191,7 @@ func TestDoIsLinkedToo(t *testing.T) {
 	}
 }
 
-// ten rejects an eleventh attribute, as SQS does.
+// ten is a sender that, like SQS, rejects messages with more than ten attributes.
 type ten struct{ sent *[]dedupe.OutboxMessage }
 
 func (ten) Describe() store.SenderCapabilities { return store.SenderCapabilities{} }
@@ -210,7 +210,7 @@ func (s ten) Send(_ context.Context, d store.OutboxBatch) error {
 	return nil
 }
 
-// What an operation sends goes on with its trace, unless there is no room; its key is its own.
+// An outbox message continues the operation's trace unless it has no room for another attribute. It gets its own ID.
 func TestOutboxMessagesCarryTheTrace(t *testing.T) {
 	t.Parallel()
 	full := map[string]string{}

@@ -28,8 +28,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// queueWithDeadLetters returns a dead-letter queue in this process.
-// It has one dead letter for each count of own attributes.
+// queueWithDeadLetters returns an in-process dead-letter queue. For each element of counts, the queue holds one dead
+// letter with that many application attributes.
 func queueWithDeadLetters(counts ...int) (client *awssqs.Client, url string) {
 	ctx := context.Background()
 	client = awssqs.New(awssqs.Options{
@@ -64,7 +64,7 @@ func TestDeadLetterReadsTheSameWithAnyNumberOfAttributes(t *testing.T) {
 				Reason: deadletter.Exhausted, Detail: "busy", Attempts: 25, History: history, Source: "refunds",
 				Operation: "refund", Tenant: "acme", Key: "refund-1",
 			}
-			if count == 4 { // The source drops the history, if it then need not fold.
+			if count == 4 { // The source drops the history if that avoids packing the metadata into one attribute.
 				want.History = ""
 			}
 			client, url := queueWithDeadLetters(count)

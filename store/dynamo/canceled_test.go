@@ -24,14 +24,14 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// rejectionOf is a response with status 400, of an error and its fields in JSON.
+// rejectionOf returns an HTTP 400 response with the given JSON error body.
 func rejectionOf(body string) *http.Response {
 	return &http.Response{
 		StatusCode: http.StatusBadRequest, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(body)),
 	}
 }
 
-// reasons is the body of a canceled transaction.
+// reasons returns the JSON body of a TransactionCanceledException with the given cancellation reason codes.
 func reasons(codes ...string) string {
 	var list []string
 	for _, c := range codes {
@@ -41,14 +41,15 @@ func reasons(codes ...string) string {
 		`"Message":"Transaction cancelled","CancellationReasons":[` + strings.Join(list, ",") + `]}`
 }
 
-// The report's five lists, the record's own reason first, and others that could be confused with them.
-// Reported elsewhere: all cancelled transactions were treated alike. https://github.com/eng-floe/floecat/pull/257
+// The cases cover the five lists of cancellation reasons in the report below, plus others that could be confused with
+// them. In each list, the first reason belongs to the record's write.
+// Reported elsewhere: all canceled transactions were treated alike. https://github.com/eng-floe/floecat/pull/257
 func TestEveryReasonIsToldApart(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		codes    []string
 		index    int
-		code     string // of the error; "": it is a conflict
+		code     string // expected CanceledError.Code, or "" if ErrConflict is expected
 		is       []error
 		advice   string
 		requests int
@@ -159,7 +160,7 @@ func TestEveryReasonIsToldApart(t *testing.T) {
 	}
 }
 
-// A transaction that met another one goes through a moment later.
+// A transaction that conflicts with another one is retried after a short delay.
 func TestTransactionsThatMeetAreTriedAgainSoon(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		_, next, expect := r.claimed(t, "completed")
@@ -177,7 +178,7 @@ func TestTransactionsThatMeetAreTriedAgainSoon(t *testing.T) {
 	})
 }
 
-// Waiting for another transaction ends with the caller.
+// The store stops retrying a transaction conflict when the caller's context is done.
 func TestTriesEndWithTheContext(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		_, next, expect := r.claimed(t, "completed")
@@ -193,7 +194,8 @@ func TestTriesEndWithTheContext(t *testing.T) {
 	})
 }
 
-// Servers that say less than DynamoDB: the record says what happened.
+// Unlike DynamoDB, some servers omit the cancellation reasons. The store then reads the record to determine the
+// outcome.
 func TestCancellationWithoutReasonsIsDecidedByTheRecord(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		claim, next, expect := r.claimed(t, "completed")
@@ -214,7 +216,8 @@ func TestCancellationWithoutReasonsIsDecidedByTheRecord(t *testing.T) {
 	})
 }
 
-// What another write's rejection means cannot be told without the record.
+// When an application write is rejected, only the record shows whether an earlier attempt committed. If the record
+// cannot be read, the outcome is unknown.
 func TestRejectionIsOpenWhileTheRecordCannotBeRead(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		_, next, expect := r.claimed(t, "completed")
@@ -227,12 +230,12 @@ func TestRejectionIsOpenWhileTheRecordCannotBeRead(t *testing.T) {
 	})
 }
 
-// A claim under each error that a single write can get: none is taken for a duplicate, and nothing runs.
+// None of these PutItem errors may be mistaken for a duplicate, and the handler must not run after any of them.
 func TestErrorsOfASingleWriteAreNoConflict(t *testing.T) {
 	t.Parallel()
 	for code, c := range map[string]struct {
 		message string
-		setup   bool // only an operator can fix it
+		setup   bool // whether ErrMisconfigured is expected
 	}{
 		"TransactionConflictException": {"Transaction is ongoing for the item", false},
 		"ThrottlingException":          {"Throughput exceeds the current capacity of your table", false},
@@ -282,7 +285,8 @@ func TestErrorsOfASingleWriteAreNoConflict(t *testing.T) {
 	}
 }
 
-// A claim that meets a transaction, as a duplicate's does while the completion is written, waits for it.
+// A claim that conflicts with a transaction is retried. This happens when a duplicate arrives while the completion is
+// being written.
 func TestAWriteThatMeetsATransactionIsTriedAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		body := `{"__type":"com.amazonaws.dynamodb.v20120810#TransactionConflictException","message":"Transaction is ` +
@@ -300,8 +304,8 @@ func TestAWriteThatMeetsATransactionIsTriedAgain(t *testing.T) {
 	})
 }
 
-// The first try landed and its response was lost; what rejects the repeat is its own effect, and nothing is said of the
-// record's entry.
+// The first attempt commits, but its response is lost. The retry is then rejected because of the item that the first
+// attempt wrote, and the cancellation reasons do not show that the record has changed.
 func TestRejectionByItsOwnEffectIsSuccess(t *testing.T) {
 	t.Parallel()
 	for _, own := range []string{"None", "TransactionConflict", "ThrottlingError"} {
@@ -323,8 +327,8 @@ func TestRejectionByItsOwnEffectIsSuccess(t *testing.T) {
 	}
 }
 
-// Should DynamoDB count otherwise than item.go: the record's own size is for the client to fix, another write's for
-// its author.
+// DynamoDB might reject an item that passed the size check in item.go. An oversized record must produce ErrTooLarge,
+// which the dedupe client handles, whereas an oversized application item must produce ErrRejected.
 func TestSizeOfTheRecordIsToldFromThatOfOthers(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -355,8 +359,7 @@ func TestSizeOfTheRecordIsToldFromThatOfOthers(t *testing.T) {
 	}
 }
 
-// A write that can never be accepted ends the completion as rejected, and does not hold the lease until somebody fixes
-// it.
+// A malformed application write makes the completion fail promptly. Retrying it would hold the lease indefinitely.
 func TestMalformedWriteIsRejected(t *testing.T) {
 	t.Parallel()
 	for name, w := range map[string]types.TransactWriteItem{

@@ -38,7 +38,7 @@ func claim(t *testing.T, client *dedupe.Client, key store.Key, body string) engi
 	return a
 }
 
-// want claims and fails the test if the outcome is another.
+// want claims key and fails the test unless the claim has the given outcome.
 func want(t *testing.T, client *dedupe.Client, key store.Key, body string, outcome outcome.Outcome) engine.ClaimResult {
 	t.Helper()
 	a := claim(t, client, key, body)
@@ -54,7 +54,7 @@ func run(t *testing.T, op *dedupe.Operation, res store.Result, herr error) engin
 		func(context.Context, *dedupe.Operation) (store.Result, error) { return res, herr })
 }
 
-// again is a store as another process has it.
+// again opens a new store on the same table, to simulate another process.
 func (e env) again(t *testing.T) *dynamo.Store {
 	t.Helper()
 	s, err := newStore(t, e.client, e.table, dynamo.Config{})
@@ -64,14 +64,14 @@ func (e env) again(t *testing.T) *dynamo.Store {
 	return s
 }
 
-// noise is a body that no compression makes smaller by much, the same for each seed.
+// noise returns size bytes of incompressible data. The output is deterministic for a given seed.
 func noise(seed byte, size int) string {
 	b := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{seed}).Read(b) // never fails
 	return string(b)
 }
 
-// replayed is what a duplicate gets.
+// replayed returns the result body that is replayed to a duplicate.
 func replayed(t *testing.T, client *dedupe.Client, a engine.ClaimResult) string {
 	t.Helper()
 	res, err := engine.FromClient(client).ReplayResult(t.Context(), a.Record)

@@ -47,9 +47,9 @@ func TestTxCommitsTheWritesOfAllCalls(t *testing.T) {
 	})
 }
 
-// Several workers write one record again and again, each time with a sale beside it, while responses and requests are
-// lost and repeats come late. Whatever was stored of the record, by its writer's or by others' word, has one sale, and
-// nothing else has any.
+// Several workers repeatedly update one record, each time in a transaction that also records a sale, while requests and
+// responses are dropped and retries are delayed. Every revision that any worker saw in the store must have exactly one
+// sale, and all other revisions must have none.
 func TestEveryRecordHasTheWritesBesideItOnce(t *testing.T) {
 	t.Parallel()
 	for seed := range basetest.Seeds(t, 8) {
@@ -60,7 +60,7 @@ func TestEveryRecordHasTheWritesBesideItOnce(t *testing.T) {
 				_, rec, _ := r.claimed(t, "completed")
 				lossy(r, seed)
 				var mu sync.Mutex
-				sent, stored := map[string]bool{}, map[string]bool{} // revisions
+				sent, stored := map[string]bool{}, map[string]bool{} // keyed by revision
 				var workers sync.WaitGroup
 				for w := range 3 {
 					workers.Go(func() {
@@ -94,7 +94,7 @@ func TestEveryRecordHasTheWritesBesideItOnce(t *testing.T) {
 	}
 }
 
-// lossy makes transactions meet faults at random.
+// lossy injects random faults into TransactWriteItems calls.
 func lossy(r till, seed uint64) {
 	random := rand.New(rand.NewPCG(seed, 99))
 	for _, f := range []awstest.Fault{
@@ -106,8 +106,8 @@ func lossy(r till, seed uint64) {
 	}
 }
 
-// insist repeats one write until the record says what became of it, as the client does, now and then only after the
-// token is forgotten. It gives the record as it is then.
+// insist retries a write until it succeeds or conflicts, as the dedupe client does, and returns the stored record. Some
+// retries are delayed until DynamoDB's idempotency token has expired.
 func (r till) insist(
 	t *testing.T, random *rand.Rand, expect store.Precondition, next store.Record,
 ) (current store.Record) {

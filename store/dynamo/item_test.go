@@ -92,7 +92,7 @@ func TestListedRecordsSpreadOverAllShards(t *testing.T) {
 		t.Errorf("1600 keys are in %d shards, want %d", len(seen), dynamo.Shards)
 	}
 	for shard, n := range seen {
-		if n > 200 { // expected: 100
+		if n > 200 { // An even distribution would put 100 keys in each shard.
 			t.Errorf("shard %d has %d of 1600 keys", shard, n)
 		}
 	}
@@ -101,7 +101,7 @@ func TestListedRecordsSpreadOverAllShards(t *testing.T) {
 func TestExpiryIsANumberOfWholeSeconds(t *testing.T) {
 	t.Parallel()
 	rec := samples()["completed"]
-	rec.ExpiresAt = noon // not whole: never earlier than asked for
+	rec.ExpiresAt = noon // The fractional second must be rounded up so that the record never expires early.
 	record := mustEncode(t, rec)
 	got, ok := record["expires_at"].(*types.AttributeValueMemberN)
 	if want := "1796126401"; !ok || got.Value != want {
@@ -127,7 +127,7 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 	number := func(s string) types.AttributeValue { return &types.AttributeValueMemberN{Value: s} }
 	for name, c := range map[string]struct {
 		attribute string
-		value     types.AttributeValue // nil: the attribute is missing
+		value     types.AttributeValue // nil to remove the attribute
 		blamed    string
 	}{
 		"milliseconds":         {"expires_at", number("1796126400123"), "expires_at"},
@@ -224,7 +224,7 @@ func TestExpiryThatNoItemCanHoldIsRejected(t *testing.T) {
 	}
 }
 
-// The rules are those of "DynamoDB item sizes and formats".
+// The expected sizes follow "DynamoDB item sizes and formats" in the AWS documentation.
 func TestSizesFollowTheDocumentedRules(t *testing.T) {
 	t.Parallel()
 	number := func(s string) types.AttributeValue { return &types.AttributeValueMemberN{Value: s} }
@@ -281,7 +281,7 @@ func TestSizeIsCheckedBeforeTheWriteWithAllMetadata(t *testing.T) {
 	}
 }
 
-// Otherwise a record could complete, but never say that its messages are sent.
+// Without reserved space, a completed record could be too large to mark its outbox messages as sent.
 func TestRecordWithUnsentMessagesKeepsRoomToMarkThemSent(t *testing.T) {
 	t.Parallel()
 	rec := samples()["sending_much"]
@@ -292,7 +292,7 @@ func TestRecordWithUnsentMessagesKeepsRoomToMarkThemSent(t *testing.T) {
 	}
 }
 
-// FuzzRoundTrip: whatever a record holds comes back exactly, over the form that goes over the wire.
+// FuzzRoundTrip checks that a record is unchanged after it is encoded in the wire format and decoded again.
 func FuzzRoundTrip(f *testing.F) {
 	for _, rec := range samples() {
 		var body []byte
@@ -360,7 +360,7 @@ func FuzzRoundTrip(f *testing.F) {
 	})
 }
 
-// FuzzDecode: no item makes the decoder panic, and one that is read is written back to an equal record.
+// FuzzDecode checks that the decoder never panics, and that a successfully decoded record survives another round trip.
 func FuzzDecode(f *testing.F) {
 	for _, rec := range samples() {
 		record, err := dynamo.Encode(&rec)
@@ -409,8 +409,8 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// A later release may keep a result in another way, for example enciphered. Replayed without knowing how, it would be
-// wrong.
+// A later release may store results differently, for example encrypted. Replaying such a result without understanding
+// its format would return the wrong data.
 func TestResultOfALaterReleaseIsNotReplayed(t *testing.T) {
 	t.Parallel()
 	rec := store.Record{
@@ -428,8 +428,8 @@ func TestResultOfALaterReleaseIsNotReplayed(t *testing.T) {
 	}
 }
 
-// Two releases of one schema share a table. What a later one adds to an item is passed over, and gone with the next
-// write: an attribute that must not be lost takes a new schema.
+// Releases with the same schema version can share a table. The older one ignores attributes added by the newer one and
+// drops them on its next write, so an attribute that must not be lost requires a new schema version.
 func TestAttributeOfALaterReleaseIsPassedOver(t *testing.T) {
 	t.Parallel()
 	rec := samples()["claimed"]

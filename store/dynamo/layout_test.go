@@ -27,14 +27,15 @@ import (
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
-// shared is a new process on a table that another program uses.
+// shared is a harness with a newly created store whose table also holds another program's items.
 type shared struct {
 	harness
 
 	log *bytes.Buffer
 }
 
-// newShared fails the test at its end if an item of the other program has changed.
+// newShared creates a table with layout l. During cleanup, it fails the test if any of the other program's items
+// changed.
 func newShared(t *testing.T, l sharedtable.Layout) shared {
 	t.Helper()
 	server := awstest.New()
@@ -112,7 +113,7 @@ func TestTTLDeletesOnlyRecordsThatHaveExpired(t *testing.T) {
 	})
 }
 
-// A release that computes another key would not find the stored records, and would run every operation again.
+// A release that computed a different key would not find the stored records, and would run every operation again.
 func TestPrimaryKeyOfARecordNeverChanges(t *testing.T) {
 	t.Parallel()
 	h := newShared(t, sharedtable.SingleTable())
@@ -146,7 +147,7 @@ func TestListingsAndPurgeLeaveOutForeignItems(t *testing.T) {
 					want = append(want, rec.Key.ID)
 				}
 			}
-			q.Limit = 1 // Pages then end on foreign items too.
+			q.Limit = 1 // This makes some pages end on the other program's items.
 			got, _, _ := pages(t, func(cursor string) (store.Page, error) {
 				q.Cursor = cursor
 				return h.store.List(t.Context(), q)
@@ -174,7 +175,7 @@ func TestClaimNeverReplacesAForeignItemWithItsID(t *testing.T) {
 			t.Errorf("got %v, want ErrCorrupt only if the item has the record's whole primary key", err)
 		}
 		h.addIndex(t)
-		if _, err := h.store.Inspect(t.Context()); err != nil { // Its probe has the id of a foreign item too.
+		if _, err := h.store.Inspect(t.Context()); err != nil { // Inspect's probe also shares an id with a foreign item.
 			t.Error(err)
 		}
 	})
@@ -239,7 +240,8 @@ func TestLayoutIsReadOncePerProcess(t *testing.T) {
 	})
 }
 
-// PutItem would accept a record on each of these tables, and the condition on "id" would not find an earlier one.
+// If the store guessed that the key is "id", PutItem would succeed on these tables, but its condition would not detect
+// an existing record for the same operation.
 func TestNothingIsWrittenUnderGuessedKeys(t *testing.T) {
 	t.Parallel()
 	for _, l := range []sharedtable.Layout{
@@ -276,7 +278,7 @@ func TestUnknownTTLAttributeIsLoggedAndAskedForAgain(t *testing.T) {
 		}
 		remove()
 		pass(2 * time.Minute)
-		h.fail("DescribeTable", "ThrottlingException") // The keys stay known.
+		h.fail("DescribeTable", "ThrottlingException") // The key schema remains cached.
 		rec.Key.ID = "later"
 		h.put(t, store.AbsentAt(noon), rec)
 		if deleted := h.server.DeleteExpired(noon.AddDate(1, 0, 0)); deleted != 1 {
@@ -327,7 +329,7 @@ func TestPlanChangesNothingAndItsTTLSparesForeignItems(t *testing.T) {
 	}
 }
 
-// Another program may begin to use the table later.
+// The TTL attribute must be specific to claimonce even if the table is empty, because another program may use it later.
 func TestPlanNeverPutsTTLOnAnAttributeThatOthersMayUse(t *testing.T) {
 	t.Parallel()
 	e := env{client: clientOf(awstest.New()), table: "empty"}
@@ -338,7 +340,7 @@ func TestPlanNeverPutsTTLOnAnAttributeThatOthersMayUse(t *testing.T) {
 	}
 }
 
-// DynamoDB rejects an item if an attribute has another type than an index's key of the same name.
+// DynamoDB rejects an item if one of its attributes has the same name as an index key but a different type.
 func TestAnotherProgramsIndexNeitherStopsNorHoldsRecords(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

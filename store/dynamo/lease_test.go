@@ -20,8 +20,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// fast is a store as a worker sees it whose clock is ahead: the bubble has one clock, so every time that the worker
-// reads is earlier by as much, and every time that it writes later.
+// fast wraps a store to simulate a worker whose clock runs ahead. Because a synctest bubble has only one clock, it
+// shifts timestamps instead: backward when the worker reads them and forward when the worker writes them.
 type fast struct {
 	*dynamo.Store
 
@@ -34,7 +34,7 @@ func (f fast) Describe() store.Capabilities {
 	return caps
 }
 
-// ClockSkew knows nothing, unlike that of measuring.
+// ClockSkew reports that the skew is unknown.
 func (fast) ClockSkew() (time.Duration, bool) { return 0, false }
 
 func (f fast) Load(ctx context.Context, key store.Key) (store.Record, error) {
@@ -52,7 +52,7 @@ func (f fast) CompareAndSwap(
 	return shifted(current, -f.ahead), err
 }
 
-// measuring is a fast store that can compare its clock with the server's, as the real one does.
+// measuring also simulates a clock that runs ahead, but reports its skew from the server, as the real store does.
 type measuring struct{ fast }
 
 func (m measuring) Describe() store.Capabilities {
@@ -76,7 +76,7 @@ func shifted(rec store.Record, d time.Duration) store.Record {
 	return rec
 }
 
-// A tally counts what operators are told.
+// A tally collects the transitions reported to Config.Observe.
 type tally struct {
 	mu   sync.Mutex
 	seen []dedupe.Transition
@@ -111,16 +111,16 @@ func effectByLostOwner(o dedupe.Transition) bool {
 	return o.Incident&outcome.IncidentEffectByLostOwner != 0
 }
 
-// The holder runs 30 s with a lease of 8 s renewed every 2 s; the contender, whose clock is 10 s ahead, tries every
-// second.
+// The lease holder runs for 30s and renews its 8s lease every 2s. A contender whose clock is 10s ahead tries to claim
+// the key every second.
 // Reported elsewhere: a worker with a fast clock took over a healthy lease.
 // https://github.com/johanhaleby/occurrent/issues/659
 func TestAFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		margin   time.Duration
-		measured bool // the contender's store knows how far its clock is ahead
-		lost     bool // the contender takes over
+		measured bool // whether the contender's store reports its clock skew
+		lost     bool // whether the contender is expected to take over the lease
 	}{
 		"skew within the margin":                       {12 * time.Second, false, false},
 		"skew as large as the margin":                  {10 * time.Second, false, false},
@@ -153,7 +153,8 @@ func TestAFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 	}
 }
 
-// contend runs the holder, which ignores that it is told to stop, and reports whether the contender took over.
+// contend runs a handler on holder while contender repeatedly tries to claim the same key. The handler ignores
+// cancellation. contend reports whether the contender took over the lease.
 func contend(t *testing.T, holder, contender *dedupe.Client) (taken bool) {
 	t.Helper()
 	key, ended := keyOf(t), make(chan engine.RunResult, 1)
@@ -186,8 +187,8 @@ func contend(t *testing.T, holder, contender *dedupe.Client) (taken bool) {
 	return taken
 }
 
-// The holder is killed; each claim after that is the first thing that a new process does.
-// Reported elsewhere: each new process watched a dead lock for a whole lease.
+// After the lease holder crashes, each claim comes from a new process that has never seen the record.
+// Reported elsewhere: each new process waited a full lease period before taking over an abandoned lock.
 // https://github.com/cirello-io/dynamolock/issues/778
 func TestANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 	t.Parallel()
@@ -215,8 +216,8 @@ func TestANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 					startStep(t, engine.WrapOpaque[dedupe.Operation](op), "charge")
 				}
 				started := time.Now()
-				// At 31 s the lease is over by the holder's clock, which may be slow by the margin: the claim says how
-				// long that is.
+				// At 31s the lease has expired, but the margin for clock skew has not. RetryAfter should report the
+				// time that remains.
 				pass(31 * time.Second)
 				second, third := process(), process()
 				h.requests(t, "a claim within the margin", 1, func() {
@@ -236,7 +237,7 @@ func TestANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 	}
 }
 
-// ofRenewals are the writes of an owner whose handler runs.
+// ofRenewals reports whether c is a lease renewal, that is, an update that leaves the record in progress.
 func ofRenewals(c awstest.Call) bool {
 	return strings.Contains(string(c.Body), ":revision") && strings.Contains(string(c.Body), "in_progress")
 }
@@ -248,7 +249,7 @@ func TestRenewalsGoOnAfterErrors(t *testing.T) {
 		h, told, runs, second := newHarness(t), &tally{}, 0, 0
 		var throttled, hung bool
 		throttle := awstest.Throttle("PutItem")
-		throttle.Match = func(c awstest.Call) bool { // the second renewal, with all of the SDK's tries
+		throttle.Match = func(c awstest.Call) bool { // Throttle the second renewal, including the SDK's retries.
 			if !ofRenewals(c) {
 				return false
 			}
@@ -257,7 +258,7 @@ func TestRenewalsGoOnAfterErrors(t *testing.T) {
 			return second >= 2 && second < 5
 		}
 		h.server.Inject(throttle)
-		hang := awstest.Delay("PutItem", time.Hour, 0).Once() // the third
+		hang := awstest.Delay("PutItem", time.Hour, 0).Once() // Make the third renewal hang.
 		hang.Match = func(c awstest.Call) bool {
 			hung = hung || ofRenewals(c) && second == 5
 			return ofRenewals(c) && second == 5
@@ -295,7 +296,7 @@ func TestRenewalsGoOnAfterErrors(t *testing.T) {
 	})
 }
 
-// lockedUntil looks at the item without the store.
+// lockedUntil reads the lease expiry directly from the item, bypassing the store.
 func lockedUntil(t *testing.T, h harness, key store.Key) time.Time {
 	t.Helper()
 	var n struct{ N json.Number }
@@ -310,8 +311,8 @@ func lockedUntil(t *testing.T, h harness, key store.Key) time.Time {
 	return time.UnixMilli(ms)
 }
 
-// skewed is a store whose server's clock is off by the given time, and slow by as much before and after it looks at
-// that clock.
+// skewed returns a store whose server clock is offset by off(). Requests and responses are each delayed by slow. If
+// cached is true, responses have an Age header, as if they came from an HTTP cache.
 func (h harness) skewed(t *testing.T, off func() time.Duration, slow time.Duration, cached bool) *dynamo.Store {
 	t.Helper()
 	base := h.server.Client()
@@ -336,7 +337,7 @@ func (h harness) skewed(t *testing.T, off func() time.Duration, slow time.Durati
 func TestClockSkewIsMeasuredToASecond(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		off         time.Duration // of the server
+		off         time.Duration // offset of the server's clock
 		slow        time.Duration
 		least, most time.Duration
 	}{
@@ -354,7 +355,7 @@ func TestClockSkewIsMeasuredToASecond(t *testing.T) {
 				if _, ok := s.Describe().ClockSkew(); ok {
 					t.Error("the skew is known before the first call")
 				}
-				pass(370 * time.Millisecond) // Date has whole seconds
+				pass(370 * time.Millisecond) // Start mid-second, since the Date header has one-second resolution.
 				if _, err := s.Load(t.Context(), keyOf(t)); err != nil {
 					t.Fatal(err)
 				}

@@ -19,7 +19,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// pages calls until there is no next page, and gives the ids of the keys that were found.
+// pages fetches every page of a listing. It returns the sorted key IDs, the number of calls, and the number of items
+// scanned.
 func pages(t *testing.T, page func(page string) (store.Page, error)) (ids []string, calls, read int) {
 	t.Helper()
 	for next := ""; ; {
@@ -41,7 +42,8 @@ func pages(t *testing.T, page func(page string) (store.Page, error)) (ids []stri
 	}
 }
 
-// many are records of all states, with every combination of what a scan looks at, some with large results.
+// many returns n records in various states, with random values in the fields that scans filter on. Some have large
+// results.
 func many(rnd *rand.Rand, n int) []store.Record {
 	recs := make([]store.Record, n)
 	some := func(at time.Time) time.Time {
@@ -85,7 +87,8 @@ func TestListingUnknownOutcomesReadsNoOtherRecord(t *testing.T) {
 	})
 }
 
-// The filter expression and Finds say the same, to the millisecond; segments divide the table.
+// The scan's filter expression must agree with Query.Matches to the millisecond, and each matching record must appear
+// in exactly one segment.
 func TestScanFindsWhatFindsSays(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -153,7 +156,7 @@ func TestPagesOfOthersAreRejected(t *testing.T) {
 	})
 }
 
-// What cannot be read is no record that is found, and is reported on request, unless another program wrote it.
+// List skips unreadable items. If OnUnreadable is set, it reports them, except for those written by another program.
 func TestBrowseTellsOfWhatItCannotRead(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)

@@ -22,8 +22,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// Unsent messages keep their record from expiring. Once they are sent it must expire, because it holds what a customer
-// was told.
+// A record does not expire while it has unsent messages. Once they are sent, it must expire, because the messages may
+// contain customer data.
 func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 	t.Parallel()
 	reply := store.OutboxMessage{To: "replies", Body: []byte("done")}
@@ -84,7 +84,7 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 				if kept, all := r.lasting(t); kept != 0 || all != 1 {
 					t.Errorf("%d of %d items never expire, want none of 1", kept, all)
 				}
-				pass(6*24*time.Hour + 23*time.Hour) // until shortly before the record is forgotten
+				pass(6*24*time.Hour + 23*time.Hour) // Advance to shortly before the record expires.
 				if got := replayed(t, client,
 					want(t, client, key, `{}`, outcome.Skipped)); got != string(large.Body) {
 					t.Errorf("replayed %d bytes, want the %d that were returned", len(got), len(large.Body))
@@ -94,7 +94,7 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 	}
 }
 
-// lasting counts the items that never expire.
+// lasting returns the number of items that have no expiry and the total number of items.
 func (h harness) lasting(t *testing.T) (lasting, all int) {
 	t.Helper()
 	out, err := h.client.Scan(t.Context(), &dynamodb.ScanInput{TableName: &h.table})
@@ -109,8 +109,8 @@ func (h harness) lasting(t *testing.T) (lasting, all int) {
 	return lasting, len(out.Items)
 }
 
-// Result and messages share one item. Near its limit the body may be left out, but the operation completes, every
-// message goes out, and the record still has room to say so.
+// The result and the outbox messages are stored in the same item. Near the size limit, the result body may be omitted,
+// but the operation must still complete, send every message, and have room to mark the messages as sent.
 func TestMessagesSurviveAResultThatFillsTheItem(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -138,7 +138,8 @@ func TestMessagesSurviveAResultThatFillsTheItem(t *testing.T) {
 		}
 		return omitted
 	}
-	// The search tries the largest body that is kept, and the next larger one.
+	// The binary search exercises both sides of the boundary: the largest body that fits and the smallest that does
+	// not.
 	if first := sort.Search(dynamo.ItemLimit, leftOut); first <= 256<<10 || first == dynamo.ItemLimit {
 		t.Errorf("bodies are left out from %d bytes on, want between the default MaxResultBytes and an item's size",
 			first)

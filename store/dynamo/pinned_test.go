@@ -14,8 +14,8 @@ import (
 	"github.com/claimonce/claimonce/store/internal/fieldtest"
 )
 
-// Two versions of the program run side by side in every rolling deploy: what schema 1 wrote is read forever, and is
-// still written so while the schema is 1.
+// Two releases run side by side during a rolling deploy. Items of schema 1 must therefore always be readable, and their
+// encoding must not change as long as the schema version is 1.
 func TestGoldenItemsOfSchema1(t *testing.T) {
 	t.Parallel()
 	for name, rec := range samples() {
@@ -38,7 +38,7 @@ func TestGoldenItemsOfSchema1(t *testing.T) {
 	}
 }
 
-// A field that no pinned item has could change its type or its unit unnoticed.
+// If a field were missing from all golden items, a change to its type or unit would go unnoticed.
 func TestEveryFieldIsInAPinnedItem(t *testing.T) {
 	t.Parallel()
 	var pinned strings.Builder
@@ -53,7 +53,8 @@ func TestEveryFieldIsInAPinnedItem(t *testing.T) {
 	}
 }
 
-// The Terraform module writes this item too. A release that overlooked it would let a standby region pay.
+// The Terraform module also writes the active region item. A release that failed to find it would allow a standby
+// region to make payments.
 func TestActiveRegionOfVersion01IsFound(t *testing.T) {
 	onGlobe(t, func(g *globe) {
 		pinned, err := os.ReadFile("../../tests/compat/v0.1/dynamo-region.json")

@@ -13,10 +13,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// over is when records here expire: in whole seconds, as they are stored.
+// over is the expiry time of the records in these tests, truncated to seconds to match the stored value.
 var over = noon.Truncate(time.Second)
 
-// A Whole query gives the records that were asked for, whole.
+// A query with Full set returns the matching records with all of their fields.
 func TestBrowseGivesWholeRecords(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -63,7 +63,7 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 	})
 }
 
-// purge takes all pages, one item at a time or more.
+// purge calls Purge on every page, using limit as the page size, and returns the total number of records deleted.
 func (h harness) purge(t *testing.T, by time.Time, limit int) (deleted int) {
 	t.Helper()
 	for page := ""; ; {
@@ -78,7 +78,6 @@ func (h harness) purge(t *testing.T, by time.Time, limit int) (deleted int) {
 	}
 }
 
-// What has expired goes, and nothing else does.
 func TestPurgeDeletesWhatHasExpired(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -111,7 +110,7 @@ func TestPurgeDeletesWhatHasExpired(t *testing.T) {
 	})
 }
 
-// The race that the condition is for: the key is claimed anew between look and delete.
+// The delete is conditional because the key can be claimed again between the scan and the delete.
 func TestPurgeKeepsWhatIsClaimedMeanwhile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -134,7 +133,7 @@ func TestPurgeKeepsWhatIsClaimedMeanwhile(t *testing.T) {
 	})
 }
 
-// A page that was not done whole is told as the one to go on with.
+// If Purge fails partway through a page, it returns the error, and a later call deletes the remaining records.
 func TestPurgeGoesOnWhereItFailed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -164,7 +163,7 @@ func TestPurgeGoesOnWhereItFailed(t *testing.T) {
 	})
 }
 
-// A record is removed for an archive only as it was copied, only when it has expired, and with its result.
+// Remove deletes an archived record, including its result, only if it has expired and is unchanged since it was copied.
 func TestRemoveDeletesWhatWasCopied(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -190,7 +189,7 @@ func TestRemoveDeletesWhatWasCopied(t *testing.T) {
 	})
 }
 
-// A result is taken out for an archive only as it was copied, and only where the record is to stay.
+// Strip removes an archived result only if the record never expires and is unchanged since it was copied.
 func TestStripLeavesTheRecord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

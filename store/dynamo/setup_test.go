@@ -22,12 +22,12 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// table describes a table to be made for a test: parts of its definition, wrong or right.
+// table defines a test table, which may be deliberately misconfigured.
 type table struct {
-	key        string // its partition key; its type is S
-	index      string // the attention index's keys, as "name type name type"; "": no index
+	key        string // name of the partition key, which has type S
+	index      string // the attention index's keys, as "name type name type", or "" for no index
 	projection types.ProjectionType
-	ttl        string // attribute; "": off
+	ttl        string // TTL attribute, or "" to leave TTL disabled
 }
 
 func (d table) make(t *testing.T, client *dynamodb.Client, name string) {
@@ -177,7 +177,7 @@ func TestSetupAddsAMissingIndexButNeverTTL(t *testing.T) {
 	}
 }
 
-// Some local servers know no TTL at all, or can only describe it.
+// Some emulators do not support TTL at all, and others support only DescribeTimeToLive.
 func TestMissingTTLIsAWarning(t *testing.T) {
 	t.Parallel()
 	for _, operation := range []string{"DescribeTimeToLive", "UpdateTimeToLive"} {
@@ -194,7 +194,7 @@ func TestSetupEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := awstest.New()
-		server.Inject(awstest.FailBefore("DescribeTable", 400, "ResourceNotFoundException")) // never visible
+		server.Inject(awstest.FailBefore("DescribeTable", 400, "ResourceNotFoundException")) // The table never appears.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if _, err := dynamo.Setup(ctx, clientOf(server), "records"); !errors.Is(err, context.DeadlineExceeded) {
@@ -251,7 +251,8 @@ func TestMissingTableMidRunIsSaidAndOver(t *testing.T) {
 	})
 }
 
-// A worker's role needs to read and write items. That it may not describe the table is no reason not to start.
+// A worker's role must be able to read and write items, but a missing DescribeTable permission must not prevent
+// startup.
 func TestCheckNeedsNoPermissionToDescribe(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -263,7 +264,7 @@ func TestCheckNeedsNoPermissionToDescribe(t *testing.T) {
 	})
 }
 
-// Credentials that may do nothing are told at the start, not when the first message comes.
+// Credentials without any permissions are reported at startup rather than when the first message arrives.
 func TestCheckFailsFastOnCredentialsThatMayDoNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -275,7 +276,8 @@ func TestCheckFailsFastOnCredentialsThatMayDoNothing(t *testing.T) {
 	})
 }
 
-// DynamoDB uses the same words for a new index, which needs no operator.
+// DynamoDB returns the same error for a missing index as for a newly created one, but only a missing index requires an
+// operator to act.
 func TestListOfAMissingIndexIsASetupError(t *testing.T) {
 	t.Parallel()
 	client := clientOf(awstest.New())
@@ -289,7 +291,7 @@ func TestListOfAMissingIndexIsASetupError(t *testing.T) {
 	}
 }
 
-// Errors quote the names of tables and roles, which can contain any word.
+// Error messages include table and role names, which may happen to contain the word "backfilling".
 func TestMissingTableIsNotTakenForANewIndex(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()

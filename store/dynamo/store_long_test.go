@@ -20,7 +20,8 @@ import (
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
-// The whole contract on a server that leaves the item out of rejections: the fallback is a read.
+// This test runs the full conformance suite against a server that omits the item from failed condition errors, which
+// forces the store to fall back to a read.
 func TestStoreKeepsTheContractWhereRejectionsBringNoItem(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -35,8 +36,8 @@ func TestReadFirstKeepsTheContract(t *testing.T) {
 	wantContractKept(t, dynamo.Config{ReadFirst: true})
 }
 
-// Writers of four processes that lose responses, give up and repeat: what is stored, and what a loser is told, is what
-// the writer of its revision asked for.
+// Concurrent writers on two stores lose responses, time out and retry. Every record that is stored or returned with a
+// conflict must match what was submitted under its revision.
 func TestRandomWritersStoreWhatTheyAskFor(t *testing.T) {
 	t.Parallel()
 	for seed := range basetest.Seeds(t, 3) {
@@ -62,7 +63,7 @@ func TestRandomWritersStoreWhatTheyAskFor(t *testing.T) {
 				}
 			}
 			all.Wait()
-			time.Sleep(time.Minute) // A batch goes on after its callers have given up.
+			time.Sleep(time.Minute) // Let any requests that the callers abandoned finish.
 			for _, f := range heal {
 				f()
 			}
@@ -77,7 +78,7 @@ func TestRandomWritersStoreWhatTheyAskFor(t *testing.T) {
 	}
 }
 
-// authors know what was asked for under each revision.
+// authors tracks the record that was submitted under each revision.
 type authors struct {
 	mu     sync.Mutex
 	random *rand.Rand
@@ -109,7 +110,7 @@ func (a *authors) wantAsked(t *testing.T, stored store.Record) {
 	}
 }
 
-// write changes one record again and again, each time from what it knows of it.
+// write repeatedly updates one record, each time using the last revision that it saw as the precondition.
 func (a *authors) write(t *testing.T, s *dynamo.Store, key store.Key) {
 	t.Helper()
 	kinds := []string{"full", "claimed", "windowed", "completed", "failed", "retryable", "sending"}

@@ -41,7 +41,8 @@ func TestStoreOnDynamoDB(t *testing.T) {
 	runChecks(t, clientOf(awstest.New()), nil)
 }
 
-// The same on a server that leaves the item out of rejections: the fallback is a read.
+// This test runs the DynamoDB-specific checks against a server that omits the item from failed condition errors, which
+// forces the store to fall back to a read.
 func TestStoreWhereRejectionsBringNoItem(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -51,8 +52,8 @@ func TestStoreWhereRejectionsBringNoItem(t *testing.T) {
 	}
 }
 
-// The user's HTTP client sees bodies whose end is no error, not even after they were closed: see awsclient. A
-// repeat that the user's client does not want is not made either.
+// The user's HTTP client must be able to read a request body to EOF even after closing it; see package awsclient. The
+// store must also respect the retry limit of the user's client.
 func TestUsersClientIsWrappedAndObeyed(t *testing.T) {
 	t.Parallel()
 	calls, server := 0, awstest.New()
@@ -162,7 +163,7 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 	}
 }
 
-// A worker that is told to stop while it starts is not misconfigured.
+// A shutdown during startup must not be reported as a misconfiguration.
 func TestTableThatIsCanceledDoesNotBlameTheCredentials(t *testing.T) {
 	basetest.SetIsolatedAWSEnv(t, local("http://127.0.0.1:1"))
 	ctx, cancel := context.WithCancel(t.Context())
@@ -174,13 +175,13 @@ func TestTableThatIsCanceledDoesNotBlameTheCredentials(t *testing.T) {
 	}
 }
 
-// opener opens the store for one more worker each time.
+// opener returns a function that opens a new store on each call, to simulate separate workers.
 func (e env) opener(t *testing.T, cfg dynamo.Config) func() (store.Store, error) {
 	t.Helper()
 	return func() (store.Store, error) { return newStore(t, e.client, e.table, cfg) }
 }
 
-// Reads that are not consistent are old here, by more than passes between a write and the look at it.
+// The server's eventually consistent reads lag far enough behind writes that the test fails if the store relies on one.
 func TestStoreKeepsTheContract(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -197,18 +198,18 @@ func wantContractKept(t *testing.T, cfg dynamo.Config) {
 
 var errPlain = errors.New("provider unreachable")
 
-// A claim that is given up costs one request more if its own record is found, and two if it is not: the first finds
-// what is there.
+// Abandoning a claim costs one extra request if the claim was written. Otherwise it costs two, because the first only
+// reveals what is stored.
 func TestRequestsOfAClaimGivenUp(t *testing.T) {
 	t.Parallel()
 	failing := func(f awstest.Fault) func(*testing.T, harness, int) {
 		return func(t *testing.T, h harness, more int) {
 			t.Helper()
-			const tries = 3 * 3 // the client's and, in each, the SDK's
+			const tries = 3 * 3 // three client attempts, each with three SDK attempts
 			client := newDedupeClient(t, h.store, dedupe.Config{})
 			other := store.Key{Operation: "refund", ID: "other"}
 			want(t, client, other, `{}`, outcome.Claimed)
-			// from here the store knows that this server brings items
+			// This conflict teaches the store that the server includes the item in failed condition errors.
 			want(t, client, other, `{}`, outcome.InProgress)
 			f.Times = tries
 			h.server.Inject(f)
@@ -238,7 +239,7 @@ func TestRequestsOfAClaimGivenUp(t *testing.T) {
 	}
 }
 
-// In ExampleTx, the entry's own condition rejects a duplicate whose record has expired.
+// In ExampleTx, the conditional write of the ledger entry rejects a duplicate even after its record has expired.
 func TestOldDuplicateIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

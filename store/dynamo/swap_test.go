@@ -30,7 +30,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// The same below the client: the store reports the conflict as it is, and only once it is known what is stored.
+// When a response is lost, the SDK's retry conflicts with the first attempt. The store reports the conflict along with
+// the stored record, so the caller can recognize its own revision.
 func TestTheStoreShowsTheCallerItsOwnRevision(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -44,7 +45,8 @@ func TestTheStoreShowsTheCallerItsOwnRevision(t *testing.T) {
 	})
 }
 
-// Reported elsewhere: an expiry in milliseconds lay 50,000 years ahead. https://github.com/gchq/sleeper/issues/450
+// Reported elsewhere: an expiry stored in milliseconds was read as 50,000 years in the future.
+// https://github.com/gchq/sleeper/issues/450
 func TestStoredExpiryIsTheWindowInSeconds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -107,7 +109,7 @@ func TestThrottledOperationsAreAllDoneOnce(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			calls++
-			return calls%40 < 12 // as many in a row as the SDK's and the client's tries, and those of giving up
+			return calls%40 < 12 // enough consecutive failures to exhaust a claim's retries and its cleanup
 		}
 		remove := h.server.Inject(f)
 		ids := map[string]bool{}
@@ -121,7 +123,7 @@ func TestThrottledOperationsAreAllDoneOnce(t *testing.T) {
 		runs, rejected := map[string]int{}, 0
 		for i := range operations {
 			key := store.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprint("k-", i)}
-			for tries := 0; runs[key.ID] == 0; tries++ { // the message comes back
+			for tries := 0; runs[key.ID] == 0; tries++ { // Each iteration simulates a delivery.
 				if tries > 20 {
 					t.Fatalf("%s was not done in %d tries", key.ID, tries)
 				}
@@ -153,7 +155,7 @@ func TestThrottledOperationsAreAllDoneOnce(t *testing.T) {
 	})
 }
 
-// One worker, one process: only the token tells a stalled attempt from its own successor.
+// Both attempts run in the same process, so only the owner token distinguishes the stalled attempt from its successor.
 func TestStalledAttemptIsRejectedByItsSuccessor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -187,7 +189,7 @@ func TestStalledAttemptIsRejectedByItsSuccessor(t *testing.T) {
 func TestCallsAreRepeatedAFewTimesOnly(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		limit, tries int // of the client, and of the store
+		limit, tries int // the SDK client's attempt limit, and the expected number of attempts
 	}{
 		"default": {0, 3}, "one": {1, 1}, "five": {5, 3},
 	} {
@@ -229,7 +231,8 @@ func TestServerThatNeverRespondsIsGivenUp(t *testing.T) {
 	})
 }
 
-// Credentials may take long, and their provider may say anything when it is told to stop.
+// A slow credentials provider may return an arbitrary error when it is canceled. The store must still return the
+// context's error.
 func TestErrorOfAnEndedContextIsTheContexts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -252,7 +255,7 @@ func TestErrorOfAnEndedContextIsTheContexts(t *testing.T) {
 	})
 }
 
-// Should DynamoDB count otherwise than item.go, its rejection says the same.
+// If DynamoDB rejects the size of an item that passed the check in item.go, the store must still return ErrTooLarge.
 func TestServersRejectionOfASizeIsTooLarge(t *testing.T) {
 	t.Parallel()
 	for message, tooLarge := range map[string]bool{
@@ -277,7 +280,7 @@ func TestServersRejectionOfASizeIsTooLarge(t *testing.T) {
 	}
 }
 
-// writes a record, and wants its item to have what the record has and nothing else.
+// writes stores next and checks that the resulting item has exactly the attributes of next.
 func (h harness) writes(t *testing.T, expect store.Precondition, next store.Record) {
 	t.Helper()
 	h.put(t, expect, next)
@@ -286,7 +289,7 @@ func (h harness) writes(t *testing.T, expect store.Precondition, next store.Reco
 	}
 }
 
-// An item holds the last record and nothing of an older one.
+// A write replaces the whole item, so no attributes remain from earlier versions of the record.
 func TestAWriteLeavesNothingOfAnOlderRecord(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -307,7 +310,7 @@ func TestAWriteLeavesNothingOfAnOlderRecord(t *testing.T) {
 	}
 }
 
-// A revision is new with every write of its record: that no other record has it is not said.
+// A record's revision changes with every write, but revisions need not be unique across records.
 func TestRecordsMayShareARevision(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)

@@ -28,7 +28,7 @@ func record(id string) store.Record {
 	}
 }
 
-// filled holds records whose ids are in this order.
+// filled returns a store with a record for each id, inserted in the given order.
 func filled(t *testing.T, ids ...string) *memstore.Store {
 	t.Helper()
 	s := memstore.New()
@@ -45,7 +45,7 @@ func TestAllGivesEveryRecordInOrder(t *testing.T) {
 	t.Parallel()
 	s := filled(t, "k-2", "k-1", "k-3")
 	all := s.All()
-	s.Delete(record("k-3").Key) // All is of the moment of its call
+	s.Delete(record("k-3").Key) // All returned a snapshot, so this must not affect it.
 	want := []store.Record{record("k-1"), record("k-2"), record("k-3")}
 	if diff := testdiff.Diff(slices.Collect(all), want); diff != "" {
 		t.Errorf("the records differ %s", diff)
@@ -99,7 +99,7 @@ func TestListingsFollowAddsAndDeletes(t *testing.T) {
 
 // Sorting a record allocates its id, so the allocations show how many records were sorted.
 //
-//nolint:paralleltest // It counts the allocations of the process.
+//nolint:paralleltest // AllocsPerRun counts allocations across the whole process.
 func TestListingSortsOnlyWhatItWants(t *testing.T) {
 	const records = 1000
 	var ids []string

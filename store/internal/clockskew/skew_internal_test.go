@@ -12,7 +12,7 @@ func TestJumpOfThisMachinesClockShowsBeforeTheNextResponse(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var e Estimator
 			e.AddSample(time.Now(), time.Now(), time.Now(), time.Second)
-			e.sampledAtWall = e.sampledAtWall.Add(-jump) // A test cannot set the clock, so it moves the past instead.
+			e.sampledAtWall = e.sampledAtWall.Add(-jump) // Simulate a clock jump by shifting the sample's timestamp.
 			if got, _ := e.Estimate(); got != jump {
 				t.Errorf("before a response: got %v, want %v", got, jump)
 			}

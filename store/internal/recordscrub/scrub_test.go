@@ -27,7 +27,7 @@ func TestRecordThatNeedsAttentionKeepsItsLabels(t *testing.T) {
 	}
 }
 
-// lastWrite is a store that only remembers what was written.
+// lastWrite is a stub store that captures the last record written to it.
 type lastWrite struct {
 	store.Store
 
