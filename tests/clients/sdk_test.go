@@ -84,7 +84,8 @@ func TestStatusPageBehindARedirectIsNoStripeRefund(t *testing.T) {
 	})
 }
 
-// docs/providers.md recommends a CheckRedirect that returns a custom error. If it returned http.ErrUseLastResponse, stripe-go would report the redirect as a success.
+// docs/providers.md recommends a CheckRedirect that returns a custom error. If it returned http.ErrUseLastResponse,
+// stripe-go would report the redirect as a success.
 func TestRejectedRedirectIsNoStripeRefund(t *testing.T) {
 	t.Parallel()
 	b := newBank(t, 1, status(302, "Location", "/maintenance"))

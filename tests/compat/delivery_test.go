@@ -241,7 +241,7 @@ func (d *delivery) redrive(
 		if m.DecodeErr != nil {
 			d.notef("must not run")
 		}
-		for _, earlier := range id.MessageIDs { // A redriven message regains its original ID only if that ID has a record.
+		for _, earlier := range id.MessageIDs { // A redrive restores the original ID only if that ID has a record.
 			client, key := d.open(t)
 			key.ID = earlier
 			_, _ = dedupe.Do(t.Context(), client, key, m.Body, dedupe.SameKey(24*time.Hour),

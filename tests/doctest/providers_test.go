@@ -200,7 +200,8 @@ func TestReadOnlyLoginDoesNotBlockTheRefund(t *testing.T) {
 	}
 }
 
-// Outside a step, the default net/http client would either pay twice at these providers or report a refused connection after the payment was made.
+// Outside a step, the default net/http client would either pay twice at these providers or report a refused connection
+// after the payment was made.
 func TestAdviceOnRefusedConnectionsNeverPaysTwice(t *testing.T) {
 	t.Parallel()
 	for name, afterPaying := range map[string]func(net.Listener, http.ResponseWriter, *http.Request){
