@@ -11,7 +11,7 @@ func TestAttributeNamesIgnoreOnlyASCIICase(t *testing.T) {
 	for name, want := range map[string]bool{"kEY-é": true, "\u212aey-é": false, "Key-É": false, "Key\ré": false} {
 		m := queue.Message{Attributes: []queue.Attribute{{Name: name}}}
 		if _, got, _ := m.Attribute("Key-é"); got != want {
-			t.Errorf("%+q: got found %v, want %v", name, got, want)
+			t.Errorf("%+q: found = %v, want %v", name, got, want)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func TestInvalidUnknownEffectNeverReadsAsSafe(t *testing.T) {
 			t.Errorf("%q: got the error %v, want %v", effect, err, want)
 		}
 		if !rec.MayHaveUnrecordedEffect() || !rec.HasUnknownOutcome() {
-			t.Errorf("%q: got MayHaveUnrecordedEffect %t and HasUnknownOutcome %t, want both",
+			t.Errorf("%q: got MayHaveUnrecordedEffect %t and HasUnknownOutcome %t, want both to be true",
 				effect, rec.MayHaveUnrecordedEffect(), rec.HasUnknownOutcome())
 		}
 	}

@@ -35,7 +35,7 @@ func TestReferenceListsEveryMetricAndReason(t *testing.T) {
 		head, rest, _ := strings.Cut(want, marker)
 		_, tail, ok := strings.Cut(rest, "<!-- end -->")
 		if !ok {
-			t.Fatalf("%s has no place for the %s", reference, name)
+			t.Fatalf("%s is missing the markers for the generated %s table", reference, name)
 		}
 		want = head + marker + "\n" + table + "\n<!-- end -->" + tail
 	}
@@ -113,7 +113,7 @@ func TestReferenceListsEveryHTTPProblem(t *testing.T) {
 			// The status of operation_failed is a variable, because a handler can choose it.
 			want := strings.Replace(m[1], "(status", "(http.StatusUnprocessableEntity", 1)
 			if got := listed[m[2]]; got != want {
-				t.Errorf("%s: got a row that stands for %q, want %q", m[2], got, want)
+				t.Errorf("%s: got a row that corresponds to %q, want %q", m[2], got, want)
 			}
 		}
 	}

@@ -56,19 +56,20 @@ func TestDuplicatesAreLinkedToTheFirstRun(t *testing.T) {
 		h.work(time.Second, done, consumer.Config{}) // The duplicate goes to a new worker.
 		spans := h.spansOf("k")
 		if len(spans) != 2 {
-			t.Fatalf("%d spans of the key, want one a delivery", len(spans))
+			t.Fatalf("got %d spans for the key, want one per delivery", len(spans))
 		}
 		first, second := spans[0], spans[1]
 		got := first.SpanContext().TraceID().String()
 		if got != traceID(firstTrace) || first.Name() != "process refunds" ||
 			first.SpanKind() != trace.SpanKindConsumer {
-			t.Errorf("the first run: %s, a %v in the trace %s, want the message's", first.Name(), first.SpanKind(), got)
+			t.Errorf("first run: got span %s (kind %v) in trace %s, want a consumer span in the message's trace",
+				first.Name(), first.SpanKind(), got)
 		}
 		if inHandler.SpanID() != first.SpanContext().SpanID() {
 			t.Error("the handler did not run under the span of its delivery")
 		}
 		if got := second.SpanContext().TraceID().String(); got != traceID(secondTrace) {
-			t.Errorf("the duplicate is in the trace %s, want its own message's", got)
+			t.Errorf("the duplicate is in trace %s, want the trace of its own message", got)
 		}
 		linked := false
 		for _, l := range second.Links() {
@@ -89,7 +90,7 @@ func TestATraceIsNoKey(t *testing.T) {
 		h.queue.Send(message("", `{"amount":1}`, "traceparent", firstTrace))
 		h.work(time.Second, done, consumer.Config{})
 		if dead := h.queue.DeadLetters(); len(dead) != 1 || dead[0].Settlement.Reason != deadletter.MissingKey {
-			t.Errorf("got %+v, want one dead letter without a key", dead)
+			t.Errorf("got %+v, want one dead letter with reason MissingKey", dead)
 		}
 	})
 }
@@ -104,10 +105,10 @@ func TestNewTraces(t *testing.T) {
 		h.work(time.Second, done, consumer.Config{})
 		a, b := h.spansOf("a")[0], h.spansOf("b")[0]
 		if a.Parent().IsValid() || b.Parent().IsValid() || a.SpanContext().TraceID() == b.SpanContext().TraceID() {
-			t.Errorf("parents %v and %v, want none", a.Parent(), b.Parent())
+			t.Errorf("got parents %v and %v, want none", a.Parent(), b.Parent())
 		}
 		if l := a.Links(); len(l) != 1 || l[0].SpanContext.TraceID().String() != traceID(firstTrace) {
-			t.Errorf("links %v, want the message's trace", l)
+			t.Errorf("got links %v, want a link to the message's trace", l)
 		}
 	})
 }
@@ -129,7 +130,7 @@ func TestSpanHasEachErrorOfTheHandler(t *testing.T) {
 			}
 		}
 		if got, want := got+span.Status().Description, "down; no such user; no such user"; got != want {
-			t.Errorf("got the exceptions and the status %q, want %q", got, want)
+			t.Errorf("got exceptions and status %q, want %q", got, want)
 		}
 	})
 }
@@ -145,7 +146,7 @@ func TestSpansHoldNoSecrets(t *testing.T) {
 		}, consumer.Config{Recovery: dedupe.AtMostOnce(), Dedupe: dedupe.Config{RedactErrors: true}})
 		s := h.spansOf("secret-key")
 		if len(s) == 0 || s[0].Status().Code != codes.Error || textOf(s[0], "error.type") != deadletter.Failed {
-			t.Fatalf("got %v, want one with the error %s", s, deadletter.Failed)
+			t.Fatalf("got %v, want a span with error type %s", s, deadletter.Failed)
 		}
 		for _, span := range s {
 			text := span.Status().Description
@@ -158,7 +159,7 @@ func TestSpansHoldNoSecrets(t *testing.T) {
 				}
 			}
 			if strings.Contains(text, "secret") {
-				t.Errorf("a span says %s", text)
+				t.Errorf("span contains a secret: %s", text)
 			}
 		}
 	})
@@ -235,13 +236,13 @@ func TestOutboxMessagesCarryTheTrace(t *testing.T) {
 			t.Fatalf("%d messages were sent, want 3", len(sent))
 		}
 		if got := sent[0].Attributes["traceparent"]; !strings.Contains(got, traceID(firstTrace)) || sent[0].ID == "" {
-			t.Errorf("the first one has the trace %q, want the operation's", got)
+			t.Errorf("first message: got traceparent %q, want the operation's trace", got)
 		}
 		if got := sent[1].Attributes["traceparent"]; got != "mine" {
-			t.Errorf("the second one has the trace %q, want the handler's own", got)
+			t.Errorf("second message: got traceparent %q, want the value set by the handler", got)
 		}
 		if got := len(sent[2].Attributes); got != 10 {
-			t.Errorf("the third one has %d attributes, want its ten", got)
+			t.Errorf("third message: got %d attributes, want the original 10", got)
 		}
 	})
 }

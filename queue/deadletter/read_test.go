@@ -101,6 +101,6 @@ func TestUnreadableAttributeHidesNoOther(t *testing.T) {
 func TestMessageWithoutAnExplanationReadsAsEmpty(t *testing.T) {
 	t.Parallel()
 	if got, err := deadletter.Read(&queue.Message{}); got != (deadletter.Metadata{}) || err != nil {
-		t.Errorf("got %+v and %v, want nothing", got, err)
+		t.Errorf("got %+v and %v, want empty metadata and no error", got, err)
 	}
 }

@@ -55,7 +55,7 @@ func TestEveryReasonIsToldApart(t *testing.T) {
 		requests int
 	}{
 		"duplicate": {[]string{"ConditionalCheckFailed", "None"}, 0, "", nil, "", 2},
-		"conflict that lasts": {
+		"persistent conflict": {
 			[]string{"TransactionConflict", "None"}, -1, "TransactionConflict", nil, "try again soon", 4,
 		},
 		"throttled": {
@@ -67,69 +67,69 @@ func TestEveryReasonIsToldApart(t *testing.T) {
 			[]error{store.ErrMisconfigured},
 			"fix the write", 1,
 		},
-		"collection": {
+		"application item collection full": {
 			[]string{"None", "ItemCollectionSizeLimitExceeded"},
 			0,
 			"ItemCollectionSizeLimitExceeded",
 			[]error{store.ErrRejected},
 			"full", 2,
 		},
-		"own collection": {
+		"record's item collection full": {
 			[]string{"ItemCollectionSizeLimitExceeded", "None"},
 			-1,
 			"ItemCollectionSizeLimitExceeded",
 			[]error{store.ErrMisconfigured},
 			"local index", 1,
 		},
-		"another's throughput": {
+		"application write exceeds throughput": {
 			[]string{"None", "ProvisionedThroughputExceeded"}, 0, "ProvisionedThroughputExceeded", nil, "back off", 1,
 		},
-		"another's conflict": {
+		"application write conflicts": {
 			[]string{"None", "TransactionConflict"}, 0, "TransactionConflict", nil, "soon", 4,
 		},
-		"another's validation": {
+		"application write is invalid": {
 			[]string{"None", "ValidationError"},
 			0, "ValidationError",
 			[]error{store.ErrMisconfigured, store.ErrRejected},
 			"fix the write", 2,
 		},
-		"another's condition": {
+		"application condition fails": {
 			[]string{"None", "ConditionalCheckFailed"},
 			0,
 			"ConditionalCheckFailed",
 			[]error{store.ErrRejected},
 			"not met", 2,
 		},
-		"another's condition, own busy": {
+		"application condition fails while the record is contended": {
 			[]string{"TransactionConflict", "ConditionalCheckFailed"},
 			0,
 			"ConditionalCheckFailed",
 			[]error{store.ErrRejected},
 			"not met", 2,
 		},
-		"validation before conditions": {
+		"validation error outranks failed condition": {
 			[]string{"None", "ThrottlingError", "ConditionalCheckFailed", "ValidationError"},
 			2, "ValidationError",
 			[]error{store.ErrMisconfigured, store.ErrRejected},
 			"fix the write", 2,
 		},
-		"condition before collection": {
+		"failed condition outranks full collection": {
 			[]string{"None", "ItemCollectionSizeLimitExceeded", "ConditionalCheckFailed"},
 			1, "ConditionalCheckFailed",
 			[]error{store.ErrRejected},
 			"not met", 2,
 		},
-		"collection before throttling": {
+		"full collection outranks throttling": {
 			[]string{"ThrottlingError", "ItemCollectionSizeLimitExceeded"},
 			0,
 			"ItemCollectionSizeLimitExceeded",
 			[]error{store.ErrRejected},
 			"full", 2,
 		},
-		"throttling before conflicts": {
+		"throttling outranks conflict": {
 			[]string{"None", "TransactionConflict", "ThrottlingError"}, 1, "ThrottlingError", nil, "back off", 1,
 		},
-		"new code": {[]string{"None", "SomethingNew"}, 0, "SomethingNew", nil, "why", 1},
+		"unrecognized code": {[]string{"None", "SomethingNew"}, 0, "SomethingNew", nil, "why", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r till) {
@@ -139,14 +139,14 @@ func TestEveryReasonIsToldApart(t *testing.T) {
 				_, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next,
 					[]types.TransactWriteItem{r.add("s-1")})
 				if *requests != c.requests {
-					t.Errorf("%d requests, want %d", *requests, c.requests)
+					t.Errorf("got %d requests, want %d", *requests, c.requests)
 				}
 				if conflict := c.code == ""; errors.Is(err, store.ErrConflict) != conflict {
 					t.Fatalf("got %v, want a conflict: %v", err, conflict)
 				}
 				for _, sentinel := range []error{store.ErrMisconfigured, store.ErrRejected, store.ErrTooLarge} {
 					if want := slices.Contains(c.is, sentinel); errors.Is(err, sentinel) != want {
-						t.Errorf("%v: is it %v? %v, want %v", err, sentinel, !want, want)
+						t.Errorf("errors.Is(%v, %v) = %v, want %v", err, sentinel, !want, want)
 					}
 				}
 				got, ok := errors.AsType[*dynamo.CanceledError](err)
@@ -172,7 +172,7 @@ func TestTransactionsThatMeetAreTriedAgainSoon(t *testing.T) {
 			t.Errorf("got %v after %d requests, want success after 3", err, *requests)
 		}
 		if took := time.Since(started); took < 40*time.Millisecond || took > time.Second {
-			t.Errorf("it took %v, want pauses, within a second", took)
+			t.Errorf("the retries took %v, want some backoff but at most 1s in total", took)
 		}
 		r.wantStored(t, next.Key, next)
 	})
@@ -189,7 +189,7 @@ func TestTriesEndWithTheContext(t *testing.T) {
 		_, err := s.CompareAndSwapWith(ctx, next.Key, expect, next, []types.TransactWriteItem{r.add("s-1")})
 		c, ok := errors.AsType[*dynamo.CanceledError](err)
 		if !ok || c.Code != "TransactionConflict" || *requests != 1 {
-			t.Errorf("got %v after %d requests, want the conflict of one", err, *requests)
+			t.Errorf("got %v after %d requests, want TransactionConflict after 1 request", err, *requests)
 		}
 	})
 }
@@ -204,14 +204,14 @@ func TestCancellationWithoutReasonsIsDecidedByTheRecord(t *testing.T) {
 		for range 2 {
 			_, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next, with)
 			if err == nil || errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrRejected) {
-				t.Errorf("the record is as it was: got %v, want an error that is no verdict", err)
+				t.Errorf("record unchanged: got %v, want an error other than ErrConflict or ErrRejected", err)
 			}
 		}
 		r.wantStored(t, next.Key, claim)
 		r.put(t, expect, next)
 		current, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next, with)
 		if diff := testdiff.Diff(current, next); !errors.Is(err, store.ErrConflict) || diff != "" {
-			t.Errorf("the record is another: got %v, want a conflict that shows it %s", err, diff)
+			t.Errorf("record changed: got %v, want ErrConflict with the stored record %s", err, diff)
 		}
 	})
 }
@@ -225,7 +225,7 @@ func TestRejectionIsOpenWhileTheRecordCannotBeRead(t *testing.T) {
 		r.server.Inject(awstest.FailBefore("GetItem", 500, "InternalServerError"))
 		_, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next, []types.TransactWriteItem{r.add("s-1")})
 		if err == nil || errors.Is(err, store.ErrRejected) || errors.Is(err, store.ErrConflict) {
-			t.Errorf("got %v, want an error that leaves it open", err)
+			t.Errorf("got %v, want an error other than ErrConflict or ErrRejected", err)
 		}
 	})
 }
@@ -263,7 +263,7 @@ func TestErrorsOfASingleWriteAreNoConflict(t *testing.T) {
 				_, err := s.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(noon), rec)
 				if err == nil || errors.Is(err, store.ErrConflict) ||
 					errors.Is(err, store.ErrMisconfigured) != c.setup || errors.Is(err, store.ErrTooLarge) {
-					t.Errorf("CompareAndSwap: got %v, want an error that is no conflict; misconfigured: %v",
+					t.Errorf("CompareAndSwap: got %v, want an error other than ErrConflict (ErrMisconfigured: %v)",
 						err, c.setup)
 				}
 				client, key, runs := newDedupeClient(t, s, dedupe.Config{}), keyOf(t), 0
@@ -274,10 +274,10 @@ func TestErrorsOfASingleWriteAreNoConflict(t *testing.T) {
 					})
 				if err == nil || errors.Is(err, dedupe.ErrInProgress) || errors.Is(err, store.ErrConflict) ||
 					errors.Is(err, store.ErrMisconfigured) != c.setup || runs != 0 {
-					t.Errorf("Do: got %v after %d runs, want the store's error and none", err, runs)
+					t.Errorf("Do: got %v after %d runs, want the store's error and no runs", err, runs)
 				}
 				if !strings.Contains(err.Error(), code) {
-					t.Errorf("the error says %q, want the code %s in it", err, code)
+					t.Errorf("got error %q, want it to contain the code %s", err, code)
 				}
 				want(t, newDedupeClient(t, r.store, dedupe.Config{}), key, `1`, outcome.Claimed)
 			})
@@ -298,7 +298,7 @@ func TestAWriteThatMeetsATransactionIsTriedAgain(t *testing.T) {
 			t.Errorf("got %v after %d requests, want success after 4", err, *requests)
 		}
 		if took := time.Since(started); took < 100*time.Millisecond || took > time.Second {
-			t.Errorf("it took %v, want pauses, within a second", took)
+			t.Errorf("the retries took %v, want some backoff but at most 1s in total", took)
 		}
 		r.wantStored(t, rec.Key, rec)
 	})
@@ -335,7 +335,7 @@ func TestSizeOfTheRecordIsToldFromThatOfOthers(t *testing.T) {
 		at int
 		is error
 	}{
-		"the record": {0, store.ErrTooLarge}, "another": {1, store.ErrRejected},
+		"the record": {0, store.ErrTooLarge}, "an application item": {1, store.ErrRejected},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r till) {
@@ -351,7 +351,7 @@ func TestSizeOfTheRecordIsToldFromThatOfOthers(t *testing.T) {
 					store.ErrTooLarge, store.ErrRejected, store.ErrMisconfigured, store.ErrConflict,
 				} {
 					if want := errors.Is(c.is, sentinel); errors.Is(err, sentinel) != want {
-						t.Errorf("got %v; is it %v? want %v", err, sentinel, want)
+						t.Errorf("errors.Is(%v, %v) should be %v", err, sentinel, want)
 					}
 				}
 			})
@@ -385,10 +385,11 @@ func TestMalformedWriteIsRejected(t *testing.T) {
 					})
 				if set.State != store.StateRetryable || set.Err != nil ||
 					set.HandlerErr == nil || !strings.Contains(set.HandlerErr.Error(), "write") {
-					t.Errorf("got %v, %v, %v; want it retryable with the reason", set.State, set.Err, set.HandlerErr)
+					t.Errorf("got %v, %v, %v; want a retryable state and a handler error about the write",
+						set.State, set.Err, set.HandlerErr)
 				}
 				if took := time.Since(start); took > 10*time.Second {
-					t.Errorf("it took %v", took)
+					t.Errorf("the attempt took %v, want at most 10s", took)
 				}
 			})
 		})

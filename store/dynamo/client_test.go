@@ -43,7 +43,7 @@ func want(t *testing.T, client *dedupe.Client, key store.Key, body string, outco
 	t.Helper()
 	a := claim(t, client, key, body)
 	if a.Outcome != outcome {
-		t.Fatalf("the claim is %v (record %+v), want %v", a.Outcome, a.Record, outcome)
+		t.Fatalf("got claim outcome %v (record %+v), want %v", a.Outcome, a.Record, outcome)
 	}
 	return a
 }

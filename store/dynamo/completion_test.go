@@ -35,11 +35,11 @@ func TestTxCommitsTheWritesOfAllCalls(t *testing.T) {
 			return err
 		}
 		if err := sell(memstore.New()); !errors.Is(err, store.ErrMisconfigured) {
-			t.Errorf("another store: got %v, want ErrMisconfigured", err)
+			t.Errorf("non-DynamoDB store: got %v, want ErrMisconfigured", err)
 		}
 		err := sell(struct{ store.Store }{r.store})
 		if !errors.Is(err, store.ErrMisconfigured) || !strings.Contains(err.Error(), "embeds *dynamo.Store") {
-			t.Errorf("a wrapper of the interface: got %v, want ErrMisconfigured with the type to embed", err)
+			t.Errorf("wrapper that embeds store.Store: got %v, want ErrMisconfigured naming the type to embed", err)
 		}
 		if err := sell(r.store); err != nil || r.count(t, "a") != "1" || r.count(t, "b") != "1" {
 			t.Errorf("got %v and counts %q, %q, want 1 each", err, r.count(t, "a"), r.count(t, "b"))
@@ -83,11 +83,12 @@ func TestEveryRecordHasTheWritesBesideItOnce(t *testing.T) {
 						want = "1"
 					}
 					if n, fresh := r.count(t, revision), r.count(t, revision+"-new"); n != want || fresh != want {
-						t.Errorf("%s: stored: %v, but it has %s and %s sales", revision, stored[revision], n, fresh)
+						t.Errorf("revision %s: stored = %v, but its sale counts are %s and %s",
+							revision, stored[revision], n, fresh)
 					}
 				}
 				if len(stored) < 4 || len(stored) >= len(sent) {
-					t.Errorf("%d of %d were stored, want some and not all", len(stored), len(sent))
+					t.Errorf("%d of %d revisions were stored, want some but not all", len(stored), len(sent))
 				}
 			})
 		})
@@ -126,6 +127,6 @@ func (r till) insist(
 			pass(11 * time.Minute)
 		}
 	}
-	t.Errorf("%s: it was never told what became of it", next.Revision)
+	t.Errorf("%s: the write's outcome is still unknown after 100 attempts", next.Revision)
 	return current
 }

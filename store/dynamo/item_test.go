@@ -71,11 +71,11 @@ func TestOnlyRecordsThatNeedAttentionAreInTheIndex(t *testing.T) {
 	t.Parallel()
 	rec := fullRecord()
 	if record := mustEncode(t, rec); record["attention_shard"] == nil {
-		t.Errorf("a record that needs attention has no attention_shard, so that it is not listed")
+		t.Errorf("a record that needs attention has no attention_shard, so it would not be listed")
 	}
 	rec.Attention.Reasons = 0
 	if record := mustEncode(t, rec); record["attention_shard"] != nil || record["attention_at"] == nil {
-		t.Errorf("got attention_shard %v and attention_at %v, want only the latter for a record that needs none",
+		t.Errorf("got attention_shard %v and attention_at %v, want only the latter when no attention is needed",
 			record["attention_shard"], record["attention_at"])
 	}
 }
@@ -140,8 +140,8 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 		"absent as state":      {"co_state", text("absent"), "co_state"},
 		"no state":             {"co_state", nil, "co_state"},
 		"unknown mode":         {"co_recovery_mode", text("maybe"), "co_recovery_mode"},
-		"another tenant":       {"co_tenant", text("other"), "co_key"},
-		"another key":          {"co_key", text("other"), "co_key"},
+		"mismatched tenant":    {"co_tenant", text("other"), "co_key"},
+		"mismatched key":       {"co_key", text("other"), "co_key"},
 		"time with a fraction": {"co_locked_until", number("1.5"), "co_locked_until"},
 		"owner as number":      {"co_owner", number("1"), "co_owner"},
 		"flag as text":         {"co_imported", text("true"), "co_imported"},
@@ -156,7 +156,7 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 		"too many ids": {
 			"co_steps", object(dynamo.Item{"name": texts("a"), "provider_id": texts("1", "2")}), "co_steps",
 		},
-		"step in no known state": {
+		"invalid step state": {
 			"co_steps", object(dynamo.Item{"name": texts("pay"), "state": texts("sleeping")}), "co_steps.state",
 		},
 		"labels as text": {"co_labels", text("17"), "co_labels"},
@@ -189,13 +189,13 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 			got, err := dynamo.Decode(rec.Key, it)
 			bad, ok := errors.AsType[*ddbinspect.CorruptItemError](err)
 			if !ok || bad.Attribute != c.blamed {
-				t.Fatalf("got error %v, want an CorruptItemError about %s", err, c.blamed)
+				t.Fatalf("got error %v, want a CorruptItemError about %s", err, c.blamed)
 			}
 			if diff := testdiff.Diff(got, store.Record{}); diff != "" {
-				t.Errorf("got a part of the record, want none %s", diff)
+				t.Errorf("got a partially decoded record, want the zero value %s", diff)
 			}
 			if strings.Contains(err.Error(), rec.Key.ID) || strings.Contains(err.Error(), "sleeping") {
-				t.Errorf("the error shows stored data: %v", err)
+				t.Errorf("the error leaks stored data: %v", err)
 			}
 		})
 	}
@@ -239,10 +239,10 @@ func TestSizesFollowTheDocumentedRules(t *testing.T) {
 		"two digits":                 {number("42"), 2},
 		"three digits":               {number("123"), 3},
 		"trailing zeros are trimmed": {number("1000000"), 2},
-		"pairs begin at the point":   {number("120"), 3},
+		"digits pair from the right": {number("120"), 3},
 		"milliseconds":               {number("1796126400123"), 8},
 		"zero":                       {number("0"), 1},
-		"a sign":                     {number("-42"), 3},
+		"negative number":            {number("-42"), 3},
 		"empty list":                 {&types.AttributeValueMemberL{}, 3},
 		"list": {&types.AttributeValueMemberL{Value: []types.AttributeValue{
 			number("7"), &types.AttributeValueMemberS{Value: "ab"},
@@ -256,7 +256,7 @@ func TestSizesFollowTheDocumentedRules(t *testing.T) {
 	got, want := dynamo.ItemSize(dynamo.Item{"id": &types.AttributeValueMemberS{Value: "abc"}, "n": number("7")}),
 		2+3+1+2
 	if got != want {
-		t.Errorf("item: got %d bytes, want names and values: %d", got, want)
+		t.Errorf("item: got %d bytes, want %d (names plus values)", got, want)
 	}
 }
 
@@ -268,7 +268,7 @@ func TestSizeIsCheckedBeforeTheWriteWithAllMetadata(t *testing.T) {
 	rec.Reason = "x"
 	rec.Reason += strings.Repeat("x", dynamo.ItemLimit-dynamo.ItemSize(mustEncode(t, rec)))
 	if _, err := dynamo.Encode(&rec); err != nil {
-		t.Errorf("an item of exactly the limit: %v", err)
+		t.Errorf("item exactly at the size limit: %v", err)
 	}
 	rec.Result.Body = append(rec.Result.Body, 'x')
 	if _, err := dynamo.Encode(&rec); !errors.Is(err, store.ErrTooLarge) {
@@ -309,7 +309,7 @@ func FuzzRoundTrip(f *testing.F) {
 		fence int64, attempt int, millis, expires int64, header string, body []byte, has bool,
 	) {
 		if !utf8.ValidString(tenant + operation + id) {
-			t.Skip("rejected before it is encoded")
+			t.Skip("keys with invalid UTF-8 are rejected before encoding")
 		}
 		rec := store.Record{
 			Schema: 1, Key: store.Key{Tenant: tenant, Operation: operation, ID: id}, Revision: revision,
@@ -352,7 +352,7 @@ func FuzzRoundTrip(f *testing.F) {
 		}
 		got, err := dynamo.Decode(rec.Key, unwire(t, wire(t, record)))
 		if err != nil {
-			t.Fatalf("what was written cannot be read: %v", err)
+			t.Fatalf("cannot decode the encoded record: %v", err)
 		}
 		if diff := testdiff.Diff(got, rec); diff != "" {
 			t.Errorf("the decoded record differs %s", diff)
@@ -371,7 +371,7 @@ func FuzzDecode(f *testing.F) {
 	}
 	golden, err := filepath.Glob("../../tests/compat/v*/dynamo/*.json")
 	if err != nil || len(golden) == 0 {
-		f.Fatalf("no items of older releases: %v", err)
+		f.Fatalf("found no golden items from earlier releases: %v", err)
 	}
 	for _, name := range golden {
 		file, err := os.ReadFile(name)
@@ -383,13 +383,13 @@ func FuzzDecode(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		var raw map[string]json.RawMessage
 		if json.Unmarshal(data, &raw) != nil {
-			t.Skip("no item")
+			t.Skip("input is not a DynamoDB item")
 		}
 		it := dynamo.Item{}
 		for name, r := range raw {
 			v, err := unwireValue(r)
 			if err != nil {
-				t.Skip("no item")
+				t.Skip("input is not a DynamoDB item")
 			}
 			it[name] = v
 		}
@@ -404,7 +404,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		again, err := dynamo.Decode(key, record)
 		if diff := testdiff.Diff(again, rec); err != nil || diff != "" {
-			t.Errorf("written and read again: got the error %v, want the same record %s", err, diff)
+			t.Errorf("round trip: got error %v, want the same record %s", err, diff)
 		}
 	})
 }
@@ -420,11 +420,11 @@ func TestResultOfALaterReleaseIsNotReplayed(t *testing.T) {
 	}
 	record := mustEncode(t, rec)
 	if _, err := dynamo.Decode(rec.Key, record); err != nil {
-		t.Fatalf("as it is: %v", err)
+		t.Fatalf("decoding the unmodified item: %v", err)
 	}
 	record["co_result"].(*types.AttributeValueMemberM).Value["shredded"] = &types.AttributeValueMemberS{Value: "yes"}
 	if _, err := dynamo.Decode(rec.Key, record); !errors.Is(err, store.ErrNewerSchema) {
-		t.Errorf("with a member that is not known: got %v, want ErrNewerSchema", err)
+		t.Errorf("result with an unknown field: got %v, want ErrNewerSchema", err)
 	}
 }
 
@@ -440,6 +440,6 @@ func TestAttributeOfALaterReleaseIsPassedOver(t *testing.T) {
 		t.Fatalf("got the error %v, want the record %s", err, diff)
 	}
 	if again := mustEncode(t, read); again["colour"] != nil {
-		t.Error("it is written back, although a record has no place for it")
+		t.Error("the unknown attribute was written back, want it dropped")
 	}
 }

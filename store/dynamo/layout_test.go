@@ -76,7 +76,7 @@ func onEachLayout(t *testing.T, test func(*testing.T, shared, sharedtable.Layout
 func (h shared) addIndex(t *testing.T) {
 	t.Helper()
 	if rep, err := dynamo.Setup(t.Context(), h.client, h.table); err != nil || len(rep.Problems) > 0 {
-		t.Fatalf("Setup: got %+v, %v, want no problem", rep, err)
+		t.Fatalf("Setup: got %+v, %v, want no problems", rep, err)
 	}
 }
 
@@ -107,7 +107,8 @@ func TestTTLDeletesOnlyRecordsThatHaveExpired(t *testing.T) {
 		h.wantStored(t, done.Key, done)
 		early, late := h.server.DeleteExpired(noon), h.server.DeleteExpired(noon.AddDate(1, 0, 0))
 		if early != 0 || (late == 1) != (l.TTL != "") {
-			t.Errorf("TTL deleted %d items early and %d late, want only the completed record, late", early, late)
+			t.Errorf("TTL deleted %d items before expiry and %d after, want only the completed record after expiry",
+				early, late)
 		}
 		h.wantStored(t, running.Key, running)
 	})
@@ -122,7 +123,7 @@ func TestPrimaryKeyOfARecordNeverChanges(t *testing.T) {
 		TableName: &h.table, Key: dynamo.Item{"PK": text("4:acme6:refundk-2"), "SK": text("claimonce#0009a2a2")},
 	})
 	if err != nil || len(out.Item) == 0 || out.Item["id"] != nil {
-		t.Errorf("got %v, %v, want the record, without an attribute id", out, err)
+		t.Errorf("got %v, %v, want the record with no id attribute", out, err)
 	}
 }
 
@@ -137,7 +138,7 @@ func TestListingsAndPurgeLeaveOutForeignItems(t *testing.T) {
 				expiring++
 			}
 		}
-		unreadable := func(id string, err error) { t.Errorf("%s is reported: %v", id, err) }
+		unreadable := func(id string, err error) { t.Errorf("%s was reported as unreadable: %v", id, err) }
 		for _, q := range []store.Query{
 			{Full: true, OnUnreadable: unreadable}, {LockedBefore: noon}, {Attention: true},
 		} {
@@ -233,7 +234,7 @@ func TestLayoutIsReadOncePerProcess(t *testing.T) {
 		}
 		all.Wait()
 		if got := h.server.CallCount(""); got != 8+2 {
-			t.Errorf("got %d calls, want 8 writes and 2 descriptions", got)
+			t.Errorf("got %d calls, want 8 writes and 2 Describe calls", got)
 		}
 		pass(24 * time.Hour)
 		h.requests(t, "a later claim", 1, func() { h.put(t, store.AbsentAt(noon), sampleAt(t, keyAt(8))) })
@@ -255,7 +256,7 @@ func TestNothingIsWrittenUnderGuessedKeys(t *testing.T) {
 				for _, err := range []error{h.claim(t, samples()["claimed"]), h.store.Check(t.Context()), listErr} {
 					if !strings.Contains(fmt.Sprint(err), "unknown key schema") ||
 						errors.Is(err, store.ErrMisconfigured) != needsOperator {
-						t.Errorf("%v, %s: got %v, want an error about the keys", l, code, err)
+						t.Errorf("%v, %s: got %v, want an error about the key schema", l, code, err)
 					}
 				}
 				if n := h.server.CallCount("PutItem"); n > 0 {
@@ -324,7 +325,7 @@ func TestPlanChangesNothingAndItsTTLSparesForeignItems(t *testing.T) {
 		}
 		h.put(t, store.AbsentAt(noon), samples()["completed"])
 		if deleted := h.server.DeleteExpired(noon.AddDate(1, 0, 0)); deleted != 1 {
-			t.Errorf("TTL deleted %d items, want the record alone", deleted)
+			t.Errorf("TTL deleted %d items, want only the record", deleted)
 		}
 	}
 }
@@ -425,7 +426,7 @@ func TestSetupSaysWhyItAddsNothingToATable(t *testing.T) {
 		}
 		rep, err := dynamo.Setup(t.Context(), client, "app")
 		if err != nil || len(rep.Added) > 0 || !strings.Contains(fmt.Sprint(rep), says) {
-			t.Errorf("got %+v, %v, want it to say %q and add nothing", rep, err, says)
+			t.Errorf("got %+v, %v, want a report that contains %q and no additions", rep, err, says)
 		}
 	}
 }

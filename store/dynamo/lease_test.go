@@ -122,10 +122,10 @@ func TestAFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 		measured bool // whether the contender's store reports its clock skew
 		lost     bool // whether the contender is expected to take over the lease
 	}{
-		"skew within the margin":                       {12 * time.Second, false, false},
-		"skew as large as the margin":                  {10 * time.Second, false, false},
-		"skew beyond the margin, which nobody can see": {2 * time.Second, false, true},
-		"skew beyond the margin, measured":             {2 * time.Second, true, false},
+		"skew within the margin":               {12 * time.Second, false, false},
+		"skew as large as the margin":          {10 * time.Second, false, false},
+		"skew beyond the margin, not measured": {2 * time.Second, false, true},
+		"skew beyond the margin, measured":     {2 * time.Second, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -140,13 +140,13 @@ func TestAFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 				}
 				taken := contend(t, newDedupeClient(t, h.store, cfg), newDedupeClient(t, contender, cfg))
 				if n := told.count(takeover); (n > 0) != c.lost || n > 1 || taken != c.lost {
-					t.Errorf("%d takeovers, want one: %v", n, c.lost)
+					t.Errorf("got %d takeovers (takeover expected: %v)", n, c.lost)
 				}
 				if n := told.count(acceptedCompletion); n != 1 {
 					t.Errorf("%d completions were accepted, want 1", n)
 				}
 				if n := told.count(effectByLostOwner); (n == 1) != c.lost || n > 1 {
-					t.Errorf("%d effects by a lost owner were told of, want one: %v", n, c.lost)
+					t.Errorf("got %d EffectByLostOwner incidents (incident expected: %v)", n, c.lost)
 				}
 			})
 		})
@@ -178,7 +178,7 @@ func contend(t *testing.T, holder, contender *dedupe.Client) (taken bool) {
 	}
 	set := <-ended
 	if taken != errors.Is(set.Err, dedupe.ErrLeaseLost) || taken != errors.Is(cause, dedupe.ErrLeaseLost) {
-		t.Errorf("the holder ended as %v, %v and was told %v; it lost its lease: %v",
+		t.Errorf("holder: got outcome %v, error %v and cancellation cause %v (ErrLeaseLost expected: %v)",
 			set.Outcome, set.Err, cause, taken)
 	}
 	if got := string(want(t, holder, key, `{}`, outcome.Skipped).Record.Result.Body); got != winner {
@@ -223,13 +223,13 @@ func TestANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 				h.requests(t, "a claim within the margin", 1, func() {
 					a := want(t, second, key, `{}`, outcome.InProgress)
 					if a.RetryAfter != lease+margin-31*time.Second {
-						t.Errorf("come back after %v, want the rest of lease and margin, 1s", a.RetryAfter)
+						t.Errorf("got RetryAfter %v, want 1s (the rest of the clock skew margin)", a.RetryAfter)
 					}
 				})
 				pass(time.Second + time.Millisecond)
 				h.requests(t, "a claim after the margin", 2, func() { want(t, third, key, `{}`, c.outcome) })
 				if waited := time.Since(started); waited != lease+margin+time.Millisecond {
-					t.Errorf("the claims waited %v in themselves, want not at all",
+					t.Errorf("the claims blocked for %v, want them to return immediately",
 						waited-lease-margin-time.Millisecond)
 				}
 			})
@@ -284,13 +284,13 @@ func TestRenewalsGoOnAfterErrors(t *testing.T) {
 			want(t, other, key, `{}`, outcome.InProgress)
 		}
 		if set := <-ended; set.State != store.StateCompleted || runs != 1 {
-			t.Errorf("ended as %v (%v, %v) after %d runs, want completed after one",
+			t.Errorf("got state %v (%v, %v) after %d runs, want completed after one",
 				set.State, set.Err, set.HandlerErr, runs)
 		}
 		failed := told.count(func(o dedupe.Transition) bool { return o.Event == "renew" && o.Err != nil })
 		fine := told.count(func(o dedupe.Transition) bool { return o.Event == "renew" && o.Err == nil })
 		if !throttled || !hung || failed != 2 || fine < 6 {
-			t.Errorf("%d renewals failed and %d did not, want the two with a fault and the rest; throttled %v, hung %v",
+			t.Errorf("got %d failed and %d successful renewals, want 2 and at least 6 (throttled: %v, hung: %v)",
 				failed, fine, throttled, hung)
 		}
 	})
@@ -341,11 +341,11 @@ func TestClockSkewIsMeasuredToASecond(t *testing.T) {
 		slow        time.Duration
 		least, most time.Duration
 	}{
-		"right":              {0, 0, 0, 0},
-		"behind the server":  {7300 * time.Millisecond, 0, -7800 * time.Millisecond, -6300 * time.Millisecond},
-		"ahead":              {-9500 * time.Millisecond, 0, 8500 * time.Millisecond, 10 * time.Second},
-		"right, slow server": {0, 4 * time.Second, 0, 0},
-		"ahead, slow server": {-20 * time.Second, 4 * time.Second, 15 * time.Second, 21 * time.Second},
+		"in sync":              {0, 0, 0, 0},
+		"behind the server":    {7300 * time.Millisecond, 0, -7800 * time.Millisecond, -6300 * time.Millisecond},
+		"ahead":                {-9500 * time.Millisecond, 0, 8500 * time.Millisecond, 10 * time.Second},
+		"in sync, slow server": {0, 4 * time.Second, 0, 0},
+		"ahead, slow server":   {-20 * time.Second, 4 * time.Second, 15 * time.Second, 21 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -400,7 +400,7 @@ func TestClockIsNotReadFromACache(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, ok := s.Describe().ClockSkew(); ok {
-			t.Errorf("got %v from a response that some cache gave", got)
+			t.Errorf("got skew %v from a cached response, want no estimate", got)
 		}
 	})
 }

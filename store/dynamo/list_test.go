@@ -37,7 +37,7 @@ func pages(t *testing.T, page func(page string) (store.Page, error)) (ids []stri
 			return ids, calls, read
 		}
 		if calls > 10_000 {
-			t.Fatal("the pages do not end")
+			t.Fatal("pagination did not terminate")
 		}
 	}
 }
@@ -82,7 +82,8 @@ func TestListingUnknownOutcomesReadsNoOtherRecord(t *testing.T) {
 			return h.store.List(t.Context(), q)
 		})
 		if len(want) == 0 || !slices.Equal(got, want) || read != len(want) || calls != 8 {
-			t.Errorf("got %d records from %d read in %d calls, want %d in 8", len(got), read, calls, len(want))
+			t.Errorf("got %d records after scanning %d items in %d calls, want %d records in 8 calls",
+				len(got), read, calls, len(want))
 		}
 	})
 }
@@ -135,7 +136,7 @@ func TestPagesOfOthersAreRejected(t *testing.T) {
 		for _, page := range []string{"x", "10", "0.", "0.x.", "0.1", "0.1.!", "!"} {
 			_, err := h.store.List(t.Context(), store.Query{Attention: true, Cursor: page})
 			if err == nil || !strings.Contains(err.Error(), "Next") {
-				t.Errorf("the attention list, page %q: got %v, want an error that says what to give", page, err)
+				t.Errorf("attention list with cursor %q: got %v, want an error that mentions NextCursor", page, err)
 			}
 		}
 		for _, q := range []store.Query{
@@ -150,7 +151,7 @@ func TestPagesOfOthersAreRejected(t *testing.T) {
 		}
 		found, err := h.store.List(t.Context(), store.Query{})
 		if err != nil || found.NextCursor != "" || h.server.CallCount("") != 0 {
-			t.Errorf("nothing asked for: got %+v, %v after %d calls; want nothing for nothing",
+			t.Errorf("empty query: got %+v, %v after %d calls; want an empty page and no calls",
 				found, err, h.server.CallCount(""))
 		}
 	})
@@ -194,7 +195,7 @@ func TestBrowseTellsOfWhatItCannotRead(t *testing.T) {
 		"0:6:refundbare": "co_schema",
 	}
 	if err != nil || len(found.Records) != 1 || !maps.Equal(got, want) {
-		t.Errorf("found %d records, %v, and could not read %v; want 1 record, and %v",
+		t.Errorf("got %d records, error %v and unreadable items %v; want 1 record and unreadable items %v",
 			len(found.Records), err, got, want)
 	}
 	if found, err = h.store.List(t.Context(), store.Query{Full: true}); err != nil || len(found.Records) != 1 {

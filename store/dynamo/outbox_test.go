@@ -37,13 +37,13 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 				return large, errors.Join(outbox.Send(ctx, op, reply), before(op))
 			})
 		if set.Err != nil || !set.Record.HasUnsentMessages() {
-			t.Fatalf("ended as %v, %v; want it completed with a message to send", set.State, set.Err)
+			t.Fatalf("got state %v, error %v; want a completed record with an unsent message", set.State, set.Err)
 		}
 		return set.Record
 	}
 	plain := func(*dedupe.Operation) error { return nil }
 	for name, completed := range map[string]func(*testing.T, till, *dedupe.Client, store.Key) store.Record{
-		"by its run": func(t *testing.T, _ till, client *dedupe.Client, key store.Key) store.Record {
+		"by the original attempt": func(t *testing.T, _ till, client *dedupe.Client, key store.Key) store.Record {
 			return runs(t, client, key, plain)
 		},
 		"by a duplicate": func(t *testing.T, _ till, client *dedupe.Client, key store.Key) store.Record {
@@ -82,7 +82,7 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 					t.Fatal(err)
 				}
 				if kept, all := r.lasting(t); kept != 0 || all != 1 {
-					t.Errorf("%d of %d items never expire, want none of 1", kept, all)
+					t.Errorf("%d of %d items never expire, want 0 of 1", kept, all)
 				}
 				pass(6*24*time.Hour + 23*time.Hour) // Advance to shortly before the record expires.
 				if got := replayed(t, client,
@@ -134,14 +134,14 @@ func TestMessagesSurviveAResultThatFillsTheItem(t *testing.T) {
 		}
 		omitted := rec.Result.Omitted == store.OmittedTooLarge
 		if got := len(rec.Result.Body); omitted && got != 0 || !omitted && got != size {
-			t.Fatalf("a body of %d bytes: got %d stored, want all, or none and the reason", size, got)
+			t.Fatalf("a body of %d bytes: %d bytes were stored, want the whole body or OmittedTooLarge", size, got)
 		}
 		return omitted
 	}
 	// The binary search exercises both sides of the boundary: the largest body that fits and the smallest that does
 	// not.
 	if first := sort.Search(dynamo.ItemLimit, leftOut); first <= 256<<10 || first == dynamo.ItemLimit {
-		t.Errorf("bodies are left out from %d bytes on, want between the default MaxResultBytes and an item's size",
+		t.Errorf("smallest omitted body is %d bytes, want between the default MaxResultBytes and the item size limit",
 			first)
 	}
 }

@@ -32,7 +32,7 @@ func TestGoldenItemsOfSchema1(t *testing.T) {
 			}
 			read, err := dynamo.Decode(rec.Key, unwire(t, want))
 			if diff := testdiff.Diff(read, rec); err != nil || diff != "" {
-				t.Errorf("got the error %v, want the record read back %s", err, diff)
+				t.Errorf("decoding the golden item: got error %v, want the original record %s", err, diff)
 			}
 		})
 	}

@@ -48,7 +48,7 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 				for _, rec := range found.Records {
 					i := slices.IndexFunc(recs, func(x store.Record) bool { return x.Key == rec.Key })
 					if recs[i].Reason != rec.Reason || recs[i].Lease.Fence != rec.Lease.Fence {
-						t.Errorf("got %+v, want it whole: %+v", rec, recs[i])
+						t.Errorf("got %+v, want the full record %+v", rec, recs[i])
 					}
 				}
 				return found, err
@@ -58,7 +58,7 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 			}
 		}
 		if _, err := h.store.List(t.Context(), store.Query{Full: true, Cursor: "!"}); err == nil {
-			t.Error("a page of somebody else's is accepted")
+			t.Error("List accepted an invalid cursor")
 		}
 	})
 }
@@ -92,11 +92,11 @@ func TestPurgeDeletesWhatHasExpired(t *testing.T) {
 		}
 		looked, err := h.store.Purge(t.Context(), store.PurgeRequest{ExpiredBy: over, DryRun: true})
 		if err != nil || looked.Deleted != old {
-			t.Errorf("a look: got %+v, %v, want %d", looked, err, old)
+			t.Errorf("dry run: got %+v, %v, want %d", looked, err, old)
 		}
 		items := len(h.server.Items(h.table))
 		if got := h.purge(t, over.Add(-time.Second), 7); got != 0 {
-			t.Errorf("deleted %d before the time", got)
+			t.Errorf("deleted %d records before they expired", got)
 		}
 		if got := h.purge(t, over, 7); got != old || len(h.server.Items(h.table)) != items-got {
 			t.Errorf("deleted %d items, want %d", got, old)
@@ -152,13 +152,13 @@ func TestPurgeGoesOnWhereItFailed(t *testing.T) {
 			ExpiredBy: over, Wait: func(context.Context) error { return stop },
 		})
 		if !errors.Is(err, stop) {
-			t.Errorf("got %v, want what Wait says", err)
+			t.Errorf("got %v, want the error returned by Wait", err)
 		}
 		if got := h.purge(t, over, 0); got != 1 {
-			t.Errorf("deleted %d, want it at last", got)
+			t.Errorf("the retry deleted %d records, want 1", got)
 		}
 		if _, err := h.store.Purge(t.Context(), store.PurgeRequest{}); err == nil {
-			t.Error("purged without a time")
+			t.Error("Purge succeeded without ExpiredBy, want an error")
 		}
 	})
 }
@@ -180,11 +180,11 @@ func TestRemoveDeletesWhatWasCopied(t *testing.T) {
 			want bool
 		}{{copied, over.Add(-time.Second), false}, {other, over, false}, {copied, over, true}, {copied, over, false}} {
 			if done, err := h.store.Remove(t.Context(), c.rec, c.by); err != nil || done != c.want {
-				t.Errorf("revision %s by %s: got %v, %v, want %v", c.rec.Revision, c.by, done, err, c.want)
+				t.Errorf("revision %s, expired by %s: got %v, %v, want %v", c.rec.Revision, c.by, done, err, c.want)
 			}
 		}
 		if left := h.server.Items(h.table); len(left) != 0 {
-			t.Errorf("left are %v", left)
+			t.Errorf("got remaining items %v, want none", left)
 		}
 	})
 }
@@ -213,7 +213,7 @@ func TestStripLeavesTheRecord(t *testing.T) {
 		n := len(h.server.Items(h.table))
 		if n != 1 || left.Downstream.VoidGeneration != 2 || left.State != store.StateCompleted ||
 			left.Result.Omitted != store.OmittedArchived {
-			t.Errorf("left are %d items and %+v, want the record alone, without its result", n, left)
+			t.Errorf("got %d items and record %+v, want only the record, with its result removed", n, left)
 		}
 	})
 }

@@ -78,24 +78,24 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 		change func(*table)
 		want   []string
 	}{
-		"nothing":  {func(*table) {}, nil},
-		"its key":  {func(d *table) { d.key = "co_tenant" }, []string{"the table's key co_tenant clashes"}},
-		"no index": {func(d *table) { d.index = "" }, []string{"has no index", "claimonce table create"}},
+		"valid":             {func(*table) {}, nil},
+		"reserved key name": {func(d *table) { d.key = "co_tenant" }, []string{"the table's key co_tenant clashes"}},
+		"no index":          {func(d *table) { d.index = "" }, []string{"has no index", "claimonce table create"}},
 		"index without sort key": {
 			func(d *table) { d.index = "attention_shard S" },
 			[]string{"the keys of index attention are attention_shard (S, HASH), not"},
 		},
-		"index of another type": {
+		"wrong index key type": {
 			func(d *table) { d.index = "attention_shard N attention_at N" }, []string{"attention_shard (N, HASH)"},
 		},
 		"projection": {
 			func(d *table) { d.projection = types.ProjectionTypeAll }, []string{"is ALL, not KEYS_ONLY"},
 		},
 		"TTL off": {func(d *table) { d.ttl = "" }, nil},
-		"TTL elsewhere": {
+		"TTL on a reserved attribute": {
 			func(d *table) { d.ttl = "co_ended_at" }, []string{"TTL is enabled on the attribute co_ended_at"},
 		},
-		"all of it": {
+		"multiple problems": {
 			func(d *table) {
 				*d = table{key: "co_key", index: "x S", projection: types.ProjectionTypeAll, ttl: "co_fence"}
 			},
@@ -120,7 +120,7 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 			}
 			for _, part := range c.want {
 				if !strings.Contains(err.Error(), part) {
-					t.Errorf("got %v\nwant it to say %q", err, part)
+					t.Errorf("got %v\nwant it to contain %q", err, part)
 				}
 			}
 			if errors.Is(err, store.ErrNoIndex) != (name == "no index") {
@@ -140,15 +140,15 @@ func TestSetupAddsAMissingIndexButNeverTTL(t *testing.T) {
 		problems int
 		warnings int
 	}{
-		"no table":  {created: true},
-		"all there": {there: &good},
+		"no table":       {created: true},
+		"already set up": {there: &good},
 		"no TTL": {
 			there: &table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly}, warnings: 1,
 		},
-		"no index":    {there: &table{key: "id", ttl: "expires_at"}, added: []string{"index attention"}},
-		"other names": {there: &table{key: "pk", ttl: "ttl"}, added: []string{"index attention"}},
-		"unusable":    {there: &table{key: "co_key", ttl: "ttl"}, problems: 2},
-		"another index": {
+		"no index":                 {there: &table{key: "id", ttl: "expires_at"}, added: []string{"index attention"}},
+		"custom key and TTL names": {there: &table{key: "pk", ttl: "ttl"}, added: []string{"index attention"}},
+		"unusable":                 {there: &table{key: "co_key", ttl: "ttl"}, problems: 2},
+		"incompatible index": {
 			there: &table{key: "id", index: "x S", projection: types.ProjectionTypeAll, ttl: "expires_at"}, problems: 2,
 		},
 		"neither index nor TTL": {there: &table{key: "id"}, added: []string{"index attention"}, warnings: 1},
@@ -170,7 +170,7 @@ func TestSetupAddsAMissingIndexButNeverTTL(t *testing.T) {
 				}
 				again, err := dynamo.Setup(t.Context(), client, "records")
 				if err != nil || again.Created || len(again.Added) > 0 || len(again.Problems) != c.problems {
-					t.Errorf("again: got %+v, %v, want nothing new", again, err)
+					t.Errorf("second Setup: got %+v, %v, want no changes", again, err)
 				}
 			})
 		})
@@ -208,7 +208,7 @@ func TestBadSettingsAreRejectedTogether(t *testing.T) {
 	_, err := dynamo.New(nil, "", dynamo.Config{CallTimeout: -1})
 	for _, part := range []string{"client is nil", "name is empty", "CallTimeout is -1ns"} {
 		if err == nil || !strings.Contains(err.Error(), part) {
-			t.Errorf("got %v, want it to say %q", err, part)
+			t.Errorf("got %v, want it to contain %q", err, part)
 		}
 	}
 }
@@ -234,19 +234,19 @@ func TestMissingTableMidRunIsSaidAndOver(t *testing.T) {
 			err := attempt()
 			for _, part := range []string{says, h.table, "eu-central-1"} {
 				if err == nil || !strings.Contains(err.Error(), part) {
-					t.Errorf("%s: got %v, want it to say %q", code, err, part)
+					t.Errorf("%s: got %v, want it to contain %q", code, err, part)
 				}
 			}
 			if errors.Is(err, store.ErrConflict) || ran > 0 {
-				t.Errorf("%s: taken for a conflict, or run: %v, %d runs", code, err, ran)
+				t.Errorf("%s: got %v after %d runs, want no conflict and no runs", code, err, ran)
 			}
 			if strings.Contains(fmt.Sprint(err), key.ID) {
-				t.Errorf("%s: the error shows the key: %v", code, err)
+				t.Errorf("%s: the error leaks the key: %v", code, err)
 			}
 			remove()
 		}
 		if err := attempt(); err != nil || ran != 1 {
-			t.Errorf("after the fault: %v, %d runs, want one", err, ran)
+			t.Errorf("after removing the fault: got %v and %d runs, want one successful run", err, ran)
 		}
 	})
 }
@@ -271,7 +271,7 @@ func TestCheckFailsFastOnCredentialsThatMayDoNothing(t *testing.T) {
 		h := newHarness(t)
 		defer h.server.Inject(awstest.FailBefore("", 400, "AccessDeniedException"))()
 		if err := h.store.Check(t.Context()); !errors.Is(err, store.ErrMisconfigured) {
-			t.Errorf("got %v, want an error that only an operator can fix", err)
+			t.Errorf("got %v, want ErrMisconfigured", err)
 		}
 	})
 }

@@ -62,7 +62,7 @@ func TestUsersClientIsWrappedAndObeyed(t *testing.T) {
 		resp, err := server.Client().Do(r)
 		_ = r.Body.Close()
 		if _, err := io.Copy(io.Discard, r.Body); err != nil {
-			t.Errorf("the end of the body is the error %v", err)
+			t.Errorf("reading the closed request body: %v", err)
 		}
 		return resp, err
 	})).Options(), func(o *dynamodb.Options) { o.RetryMaxAttempts = 1 })
@@ -104,7 +104,7 @@ func TestTableUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the 
 	want(t, newDedupeClient(t, s, dedupe.Config{}), keyOf(t), `{}`, outcome.Claimed)
 	want(t, newDedupeClient(t, s, dedupe.Config{}), keyOf(t), `{}`, outcome.InProgress)
 	if _, ok := s.Describe().ClockSkew(); !ok {
-		t.Error("the clock was not compared")
+		t.Error("clock skew was not measured")
 	}
 }
 
@@ -129,7 +129,7 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 		"missing table": {local(url), "records", []string{
 			"table records in region eu-central-1", "there is no such table", "claimonce table create --table records",
 		}},
-		"wrong table": {local(url), "wrong", []string{"table wrong in region eu-central-1", "its key co_key has"}},
+		"wrong table": {local(url), "wrong", []string{"table wrong in region eu-central-1", "key co_key clashes"}},
 		"access denied": {
 			local(rejecting), "records",
 			[]string{"table records in region eu-central-1", "lack a permission", "DescribeTable"},
@@ -152,11 +152,11 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 			err := dynamo.Table(c.table).Check(t.Context())
 			for _, part := range c.says {
 				if err == nil || !strings.Contains(err.Error(), part) {
-					t.Errorf("got %v\nwant it to say %q", err, part)
+					t.Errorf("got %v\nwant it to contain %q", err, part)
 				}
 			}
 			if operator := name != "no server"; errors.Is(err, store.ErrMisconfigured) != operator {
-				t.Errorf("got %v\nwant ErrMisconfigured: %t, since a program waits for the rest to come back",
+				t.Errorf("got %v\nwant ErrMisconfigured: %t (other errors are treated as transient)",
 					err, operator)
 			}
 		})
@@ -171,7 +171,7 @@ func TestTableThatIsCanceledDoesNotBlameTheCredentials(t *testing.T) {
 	err := dynamo.Table("records").Check(ctx)
 	if !errors.Is(err, context.Canceled) || errors.Is(err, store.ErrMisconfigured) ||
 		strings.Contains(err.Error(), "credentials") {
-		t.Errorf("got %v, want the context's end and nothing else", err)
+		t.Errorf("got %v, want only context.Canceled", err)
 	}
 }
 
@@ -213,14 +213,14 @@ func TestRequestsOfAClaimGivenUp(t *testing.T) {
 			want(t, client, other, `{}`, outcome.InProgress)
 			f.Times = tries
 			h.server.Inject(f)
-			h.requests(t, "given up", tries+more, func() {
+			h.requests(t, "abandoned claim", tries+more, func() {
 				if _, err := dedupetest.EngineOf(client).Claim(t.Context(),
 					request(t, client, keyOf(t), `{}`)); err == nil {
 					t.Error("the claim succeeded, want an error")
 				}
 			})
 			if got := h.load(t, keyOf(t)); got.State != store.StateRetryable || got.Retry.Attempt != 0 {
-				t.Errorf("left is %v after %d attempts, want retryable after none", got.State, got.Retry.Attempt)
+				t.Errorf("got state %v with %d attempts, want retryable with 0", got.State, got.Retry.Attempt)
 			}
 			want(t, client, keyOf(t), `{}`, outcome.Claimed)
 		}
@@ -229,8 +229,8 @@ func TestRequestsOfAClaimGivenUp(t *testing.T) {
 		run  func(*testing.T, harness, int)
 		more int
 	}{
-		"it had landed":     {failing(awstest.DropResponse("PutItem")), 1},
-		"it had not landed": {failing(awstest.FailBefore("PutItem", 500, "InternalServerError")), 2},
+		"claim was written":     {failing(awstest.DropResponse("PutItem")), 1},
+		"claim was not written": {failing(awstest.FailBefore("PutItem", 500, "InternalServerError")), 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -264,7 +264,7 @@ func TestOldDuplicateIsRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 		if within, err := do(); err != nil || !within.Skipped {
-			t.Errorf("within the window, the duplicate got %v, replayed %v; want its record", err, within.Skipped)
+			t.Errorf("duplicate within the window: got error %v, Skipped = %v; want it skipped", err, within.Skipped)
 		}
 		time.Sleep(2 * window)
 		if got, err := do(); !errors.Is(err, dedupe.ErrFailed) {
@@ -278,7 +278,7 @@ func TestOldDuplicateIsRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n, ok := out.Item["balance"].(*types.AttributeValueMemberN); !ok || n.Value != "12.5" {
-			t.Errorf("the balance is %+v, want that of one entry", out.Item["balance"])
+			t.Errorf("the balance is %+v, want 12.5 from a single entry", out.Item["balance"])
 		}
 	})
 }

@@ -40,7 +40,7 @@ func TestTheStoreShowsTheCallerItsOwnRevision(t *testing.T) {
 		h.server.Inject(awstest.DropResponse("PutItem").Once())
 		current, err := h.store.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(noon), rec)
 		if !errors.Is(err, store.ErrConflict) || current.Revision != rec.Revision {
-			t.Errorf("got %q, %v, want a conflict that shows %q", current.Revision, err, rec.Revision)
+			t.Errorf("got %q, %v, want a conflict with revision %q", current.Revision, err, rec.Revision)
 		}
 	})
 }
@@ -72,7 +72,7 @@ func TestStoredExpiryIsTheWindowInSeconds(t *testing.T) {
 // https://github.com/govuk-one-login/authentication-api/pull/5565
 func TestStaleReadsNeverHideTheWinner(t *testing.T) {
 	t.Parallel()
-	for name, brings := range map[string]bool{"the rejection brings the item": true, "it does not": false} {
+	for name, brings := range map[string]bool{"error includes the item": true, "error omits the item": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -90,7 +90,7 @@ func TestStaleReadsNeverHideTheWinner(t *testing.T) {
 				want(t, client, key, `{}`, outcome.Skipped)
 				rec, err := engine.FromClient(client).Load(t.Context(), key)
 				if err != nil || rec.State != store.StateCompleted {
-					t.Errorf("Load finds %v, %v, want completed", rec.State, err)
+					t.Errorf("Load returned %v, %v, want completed", rec.State, err)
 				}
 			})
 		})
@@ -125,7 +125,7 @@ func TestThrottledOperationsAreAllDoneOnce(t *testing.T) {
 			key := store.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprint("k-", i)}
 			for tries := 0; runs[key.ID] == 0; tries++ { // Each iteration simulates a delivery.
 				if tries > 20 {
-					t.Fatalf("%s was not done in %d tries", key.ID, tries)
+					t.Fatalf("%s did not complete in %d tries", key.ID, tries)
 				}
 				a, err := dedupetest.EngineOf(client).Claim(t.Context(), request(t, client, key, `{}`))
 				if err != nil {
@@ -134,7 +134,7 @@ func TestThrottledOperationsAreAllDoneOnce(t *testing.T) {
 					continue
 				}
 				if a.Outcome != outcome.Claimed || a.Record.Retry.Attempt != 1 {
-					t.Fatalf("%v, attempt %d, want claimed as the first attempt", a.Outcome, a.Record.Retry.Attempt)
+					t.Fatalf("got %v on attempt %d, want claimed on attempt 1", a.Outcome, a.Record.Retry.Attempt)
 				}
 				dedupetest.RunHandler(t.Context(), a.Operation,
 					func(context.Context, *dedupe.Operation) (store.Result, error) {
@@ -145,7 +145,8 @@ func TestThrottledOperationsAreAllDoneOnce(t *testing.T) {
 		}
 		remove()
 		if rejected == 0 || len(runs) != operations {
-			t.Errorf("%d claims were rejected and %d operations done, want some and all", rejected, len(runs))
+			t.Errorf("%d claims were rejected and %d operations ran, want some rejections and all operations to run",
+				rejected, len(runs))
 		}
 		for id, n := range runs {
 			if n != 1 {
@@ -166,22 +167,23 @@ func TestStalledAttemptIsRejectedByItsSuccessor(t *testing.T) {
 		second := want(t, client, key, `{}`, outcome.Claimed).Operation
 		before := h.load(t, key)
 		if _, err := first.Step(t.Context(), "charge", charge); !errors.Is(err, dedupe.ErrLeaseLost) {
-			t.Errorf("its step: %v, want lease lost", err)
+			t.Errorf("stalled attempt's step: got %v, want ErrLeaseLost", err)
 		}
 		for name, herr := range map[string]error{
 			"completion": nil, "failure": dedupe.Permanent(errPlain), "release": dedupe.NotCommitted(errPlain),
 		} {
 			if set := finishOnly(t, engine.WrapOpaque[dedupe.Operation](first), herr); set.Err == nil {
-				t.Errorf("its %s was accepted: %v", name, set.Outcome)
+				t.Errorf("the stalled attempt's %s was accepted: %v", name, set.Outcome)
 			}
 		}
 		h.wantStored(t, key, before)
 		if first.FencingToken() >= second.FencingToken() {
-			t.Errorf("the fence went from %d to %d, want it to rise", first.FencingToken(), second.FencingToken())
+			t.Errorf("the fencing token went from %d to %d, want it to increase",
+				first.FencingToken(), second.FencingToken())
 		}
 		if set := run(t, engine.WrapOpaque[dedupe.Operation](second), store.Result{Body: []byte("second")},
 			nil); set.State != store.StateCompleted {
-			t.Errorf("the successor ended as %v, %v", set.State, set.Err)
+			t.Errorf("successor: got state %v, error %v, want completed", set.State, set.Err)
 		}
 	})
 }
@@ -220,7 +222,7 @@ func TestServerThatNeverRespondsIsGivenUp(t *testing.T) {
 			t.Errorf("got %v, want an error that is not the caller's deadline", err)
 		}
 		if took := time.Since(started); took != 10*time.Second {
-			t.Errorf("given up after %v, want 10s", took)
+			t.Errorf("timed out after %v, want 10s", took)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -275,7 +277,7 @@ func TestServersRejectionOfASizeIsTooLarge(t *testing.T) {
 		}
 		_, err = s.CompareAndSwap(t.Context(), keyOf(t), store.AbsentAt(noon), sample(t, "claimed"))
 		if errors.Is(err, store.ErrTooLarge) != tooLarge || err == nil {
-			t.Errorf("%s: got %v, want too large: %v", message, err, tooLarge)
+			t.Errorf("%s: got %v, want ErrTooLarge: %v", message, err, tooLarge)
 		}
 	}
 }

@@ -71,7 +71,7 @@ func TestDeleteForgetsOneRecord(t *testing.T) {
 	s.Delete(record("k-1").Key)
 	s.Delete(record("k-3").Key)
 	if got, err := s.Load(t.Context(), record("k-1").Key); err != nil || got.State != store.StateAbsent {
-		t.Errorf("got %+v, %v, want nothing", got, err)
+		t.Errorf("got %+v, %v, want no record", got, err)
 	}
 	if diff := testdiff.Diff(slices.Collect(s.All()), []store.Record{record("k-2")}); diff != "" {
 		t.Errorf("want only the other record left %s", diff)

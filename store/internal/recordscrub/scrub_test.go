@@ -14,7 +14,7 @@ import (
 func TestResponseOfAFailureIsNotKeptForever(t *testing.T) {
 	t.Parallel()
 	if !recordscrub.HasRemovableData(store.Record{State: store.StateFailed, Result: &store.Result{Status: 402}}) {
-		t.Error("the result of a failure that never expires cannot be removed")
+		t.Error("HasRemovableData = false, want true for a failed record that has a result and never expires")
 	}
 }
 
@@ -23,7 +23,7 @@ func TestRecordThatNeedsAttentionKeepsItsLabels(t *testing.T) {
 	rec := store.Record{State: store.StateTerminated, Labels: map[string]string{"account": "17"}}
 	rec.Attention.Reasons = store.AttentionUnknown
 	if recordscrub.HasRemovableData(rec) {
-		t.Error("the labels that an operator needs for a search can be removed")
+		t.Error("HasRemovableData = true, want false because an operator still needs the labels")
 	}
 }
 
@@ -75,7 +75,7 @@ func TestLabelsAndIDsAreNotKeptForever(t *testing.T) {
 			t.Errorf("%s: got %t and %v, want true and the stripped record %s", name, done, err, diff)
 		}
 		if recordscrub.HasRemovableData(s.rec) {
-			t.Errorf("%s: would be stripped again", name)
+			t.Errorf("%s: the stripped record still has removable data", name)
 		}
 	}
 }
@@ -89,7 +89,7 @@ func TestWhatIsStillNeededStays(t *testing.T) {
 	} {
 		rec.Labels = map[string]string{"customer": "ann"}
 		if recordscrub.HasRemovableData(rec) {
-			t.Errorf("%s: got stripped, want it left alone", name)
+			t.Errorf("%s: HasRemovableData = true, want false", name)
 		}
 	}
 }
