@@ -19,10 +19,10 @@ func TestReadmeReconcilerPaysOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		provider := &silentProvider{paid: map[string]string{}}
 		find := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-			id, err = provider.FindRefund(ctx, q.DownstreamKey) // You write this. It returns "" if there is none.
+			id, err = provider.FindRefund(ctx, q.DownstreamKey) // returns "" if there is no such refund
 			return id, id != "", err
 		}
-		// Two minutes is the longest that a request can need to take effect.
+		// Assume that a request takes effect within two minutes, if at all.
 		recovery := reconcile.Lookup(2*time.Minute, find)
 
 		q := memqueue.New(memqueue.Config{})
@@ -44,7 +44,7 @@ func TestReadmeReconcilerPaysOnce(t *testing.T) {
 	})
 }
 
-// silentProvider loses the first request, pays all others, and never responds.
+// silentProvider drops the first request and pays all later ones, but always returns a timeout error.
 type silentProvider struct {
 	mu       sync.Mutex
 	requests int

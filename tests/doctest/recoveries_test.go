@@ -20,9 +20,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// This file crashes the recipes that move money, under each recovery that their pages offer.
+// This file crash-tests the payment examples in the guides, using each recovery strategy that the guides suggest.
 
-// A recoveryName is a row of the table in docs/refunds.md#choose-a-recovery.
+// A recoveryName names one of the strategies listed in docs/refunds.md#choose-a-recovery.
 type recoveryName string
 
 const (
@@ -32,7 +32,7 @@ const (
 	underAtMostOnce recoveryName = "AtMostOnce"
 )
 
-// newBank returns the weakest provider that the recovery is recommended for.
+// newBank returns a fake provider that honors idempotency keys only if the recovery strategy depends on that.
 func (r recoveryName) newBank() *keyLog { return &keyLog{honorsKeys: r == underSameKey} }
 
 // forStep returns the recovery for a handler whose only step calls bank.
@@ -45,7 +45,8 @@ func (r recoveryName) forStep(step string, bank *keyLog) dedupe.Recovery {
 	}[r]
 }
 
-// wantOnce checks that each counted side effect happened once, or at most once if AtMostOnce waits for an operator.
+// wantOnce checks that the operation completed and that each side effect in counts happened exactly once. Under
+// AtMostOnce, it also accepts an unknown outcome as long as no side effect was repeated.
 func (r recoveryName) wantOnce(t *testing.T, status consumertest.Status, counts ...int) {
 	t.Helper()
 	completed := status == consumertest.Completed && slices.Min(counts) == 1
@@ -89,7 +90,7 @@ func TestBankClientPaysOnceUnderEachRecovery(t *testing.T) {
 	})
 }
 
-// bankTransport serves a BankClient in memory. It uses a request's reference as the key.
+// bankTransport handles a BankClient's requests in memory, using each request's reference as the key.
 type bankTransport struct{ bank *keyLog }
 
 func (b bankTransport) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -123,7 +124,7 @@ func TestLowBalanceIsPaidOnceOrDeadLetteredUnderEachRecovery(t *testing.T) {
 		cfg.MaxAttempts = 4
 		status := w.Run(cfg, refundMessage)
 		if r == underSameKey && status == consumertest.DeadLettered && len(bank.keys) == 0 {
-			return // The key must not change after a crash, so the bank has repeated its decline.
+			return // The key must not change after a crash, so the bank replayed its original decline.
 		}
 		r.wantOnce(t, status, len(bank.keys))
 	})

@@ -12,11 +12,11 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// This file compiles the refund worker of the README and of doc.go.
+// This file checks that the refund worker shown in the README and doc.go compiles.
 
 type Refund struct{ Cents int }
 
-// Bank is the reader's client for a provider.
+// Bank stands in for the user's own payment provider client.
 type Bank interface {
 	Refund(ctx context.Context, key string, r Refund) (id string, err error)
 	Find(ctx context.Context, q reconcile.Query) (id string, found bool, err error)
@@ -33,5 +33,5 @@ func _(ctx context.Context, bank Bank) error {
 	return err
 }
 
-// The program's comment offers this recovery.
+// Check that the alternative recovery mentioned in the comment above also compiles.
 func _(bank Bank) dedupe.Recovery { return reconcile.Lookup(2*time.Minute, bank.Find) }

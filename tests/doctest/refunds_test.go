@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// This file runs variants of a refund worker. Package firstrefund has the one that docs/refunds.md shows.
+// This file tests variants of a refund worker. The worker shown in docs/refunds.md is in package firstrefund.
 
 func refundWorker(bank Bank) consumer.Config {
 	return consumer.Config{
@@ -28,11 +28,11 @@ func refundWorker(bank Bank) consumer.Config {
 	}
 }
 
-// fakeBank ignores keys, like the bank of the guides.
+// fakeBank ignores idempotency keys, like the bank in the guides.
 type fakeBank struct {
 	keyLog
 
-	searchFails int // how many more searches fail
+	searchFails int // number of upcoming searches that will fail
 }
 
 func (b *fakeBank) Refund(ctx context.Context, key string, _ Refund) (string, error) {
@@ -55,10 +55,10 @@ func (b *fakeBank) FindRefund(_ context.Context, key string) (string, error) {
 
 func (b *fakeBank) Refunds() int { return len(b.keys) }
 
-// bankThatLosesAResponse pays the first refund, and then times out.
+// bankThatLosesAResponse returns a bank that pays the first refund but reports a timeout.
 func bankThatLosesAResponse() *fakeBank { return &fakeBank{keyLog: keyLog{loses: 1}} }
 
-// wantRefunds runs one refund, and checks its end and the bank's own count.
+// wantRefunds processes one refund message, then checks its final status and the number of refunds that the bank paid.
 func wantRefunds(t *testing.T, cfg consumer.Config, bank *fakeBank, wantEnd consumertest.Status, want int) {
 	t.Helper()
 	if end := consumertest.New(t).Run(cfg, refundMessage); end != wantEnd || bank.Refunds() != want {
@@ -75,10 +75,10 @@ func TestLostResponseWaitsForAnOperatorUnderAtMostOnce(t *testing.T) {
 func workerWithLookup(bank *fakeBank) consumer.Config {
 	cfg := refundWorker(bank)
 	find := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-		id, err = bank.FindRefund(ctx, q.DownstreamKey) // You write this. It returns "" if there is none.
+		id, err = bank.FindRefund(ctx, q.DownstreamKey) // returns "" if there is no such refund
 		return id, id != "", err
 	}
-	// Two minutes is the longest that a request can need to take effect.
+	// Assume that a request takes effect within two minutes, if at all.
 	cfg.Recovery = reconcile.Lookup(2*time.Minute, find)
 	return cfg
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the jobs of docs/retries.md, and compares its schedule with a running worker.
+// This file tests the examples in docs/retries.md and checks the documented retry schedule against a running worker.
 
 var (
 	errNoSuchMailbox  = errors.New("no such mailbox")
@@ -28,7 +28,7 @@ var (
 	errMailTimeout    = errors.New("timeout")
 )
 
-// failingMailServer returns one error, and records the time of each call.
+// failingMailServer fails every call with the same error and records the time of each call.
 type failingMailServer struct {
 	err   error
 	calls []time.Time
@@ -45,7 +45,7 @@ func retriedMailJob(send func(context.Context, string) error) consumer.Config {
 
 var retriedMailMessage = consumertest.Message("invoice-17", `"ann@example.com"`)
 
-// runMailJobFor runs a worker with one message, in fake time.
+// runMailJobFor enqueues one message and runs a worker for d on a fake clock.
 func runMailJobFor(t *testing.T, cfg consumer.Config, d time.Duration) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -65,7 +65,8 @@ func runMailJobFor(t *testing.T, cfg consumer.Config, d time.Duration) {
 
 type backoffRange struct{ min, max time.Duration }
 
-// documentedBackoff returns the page's range for each delay, and checks the table's totals.
+// documentedBackoff parses the backoff table in docs/retries.md and returns the range of each retry delay. It also
+// checks the table's running totals.
 func documentedBackoff(t *testing.T) (ranges []backoffRange) {
 	t.Helper()
 	rows := regexp.MustCompile(`(?m)^\| (\d+)(?: to (\d+))? \| (\S+) \| (\S+) \| (\S+) \|$`)

@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/results"
 )
 
-// This file compiles the blocks of docs/security.md.
+// This file checks that the code samples in docs/security.md compile.
 
 func _(r *http.Request, account struct{ ID string }) dedupe.Key {
 	key := dedupe.Key{

@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// This file checks the conditions of docs/side-effects.md that need no PostgreSQL.
+// This file verifies the statements in docs/side-effects.md that can be tested without PostgreSQL.
 
 func TestSameKeyIsSafeOnlyIfEveryProviderHonorsKeys(t *testing.T) {
 	basetest.SkipUnlessLong(t)
@@ -66,7 +66,7 @@ func TestReceiptWorkerNeedsItsOwnNameAndRecovery(t *testing.T) {
 	for name, c := range map[string]struct {
 		operation    string
 		recovery     dedupe.Recovery
-		fewest, most int // emails
+		fewest, most int // expected range of the number of emails sent
 	}{
 		"AtLeastOnce can repeat the email": {"send-receipt", dedupe.AtLeastOnce(), 1, 2},
 		"AtMostOnce never repeats it":      {"send-receipt", dedupe.AtMostOnce(), 0, 1},

@@ -12,16 +12,16 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
-// This file runs the cancellation of docs/steps.md.
+// This file tests the order cancellation example in docs/steps.md.
 
 type Purchase struct{ OrderID string }
 
-// cancelableOrder is both the order's row and the bank that charges it.
+// cancelableOrder fakes both the order's database row and the bank that charges the customer.
 type cancelableOrder struct {
 	keyLog
 
 	cancelAfter int   // the number of requests after which the customer cancels
-	rejection   error // if set, the result of every request, which then charges nothing
+	rejection   error // if set, every request returns this error without charging
 	honorsKeys  bool
 	requests    int
 }
@@ -62,8 +62,8 @@ func chargeUnlessCanceled(orders, bank *cancelableOrder) consumer.Config {
 	return cfg
 }
 
-// run delivers the order and a duplicate. It returns "canceled" or "charged" if the operation has completed, and
-// otherwise "dead letter".
+// run delivers the order and a duplicate. It returns "canceled" or "charged" if the operation completed, "dead letter"
+// if the duplicate was dead-lettered, and the duplicate's status otherwise.
 func (o *cancelableOrder) run(w *consumertest.Worker, recovery string) string {
 	cfg := chargeUnlessCanceled(o, o)
 	cfg.Recovery = recoveryOfSteps(recovery, reconcile.Lookup(maxLatency, o.Find))

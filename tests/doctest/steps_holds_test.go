@@ -14,12 +14,12 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// This file follows the rules about holds in docs/steps.md.
+// This file tests the advice in docs/steps.md on holding money during a transfer.
 
-// A heldPayout reserves money, transfers it, and releases the hold after a decline.
+// A heldPayout places a hold on the money and then transfers it. If the transfer is declined, it releases the hold.
 type heldPayout struct {
 	holds, transfers, releases keyLog
-	declines                   int // how many more transfers the bank declines
+	declines                   int // number of upcoming transfers that the bank will decline
 }
 
 func (p *heldPayout) config() consumer.Config {
@@ -91,7 +91,7 @@ func TestAcceptedTransferKeepsItsHoldAfterEveryCrash(t *testing.T) {
 func TestSecondOperationCapturesAHoldOnce(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		delay    time.Duration // between the poll and the webhook
+		delay    time.Duration // time between the poll and the webhook
 		end      consumertest.Status
 		captures int
 	}{

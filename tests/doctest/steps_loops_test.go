@@ -18,14 +18,14 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the loops of docs/steps.md.
+// This file tests the examples in docs/steps.md that run steps in a loop.
 
 type Order struct{ Lines []Line }
 
 type Line struct {
 	Order   string    `json:"order"`
 	ID      string    `json:"id"`
-	Created time.Time `json:"created"` // when the order was made
+	Created time.Time `json:"created"` // when the order was placed
 	Cents   int64     `json:"cents"`
 }
 
@@ -36,7 +36,8 @@ func orderOf(ids ...string) (order Order) {
 	return order
 }
 
-// sellers is a bank that notes whom it has paid. It rejects the first request for the line busy.
+// sellers is a fake bank that records the order lines it pays. It rejects the first request for the line whose ID
+// matches the busy field.
 type sellers struct {
 	keyLog
 
@@ -58,7 +59,7 @@ func (s *sellers) UnpaidLines(order Order) []Line {
 	return slices.DeleteFunc(slices.Clone(order.Lines), func(l Line) bool { return slices.Contains(s.paid, l.ID) })
 }
 
-// orderWorker pays the lines that linesOf selects.
+// orderWorker configures a worker that pays the order lines returned by linesOf.
 func orderWorker(bank *sellers, linesOf func(Order) []Line) consumer.Config {
 	cfg := consumer.Config{Operation: "pay-order"}
 	cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, order Order) (string, error) {
@@ -79,7 +80,7 @@ func orderWorker(bank *sellers, linesOf func(Order) []Line) consumer.Config {
 
 func allLines(order Order) []Line { return order.Lines }
 
-// Package consumertest would fail the test at the rejection, so this one runs a real worker.
+// This test runs a real worker, because consumertest would report the expected rejection as a test failure.
 func TestIterationsNamedByIDRejectAChangedList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -119,7 +120,7 @@ func splitWorker(sendLine func(context.Context, Line) error) consumer.Config {
 	cfg := consumer.Config{Operation: "split-order"}
 	cfg.Handler = consumer.Job(func(ctx context.Context, order Order) error {
 		for _, line := range order.Lines {
-			if err := sendLine(ctx, line); err != nil { // with your usual SQS or Kafka client
+			if err := sendLine(ctx, line); err != nil { // In production, this would call an SQS or Kafka client.
 				return err
 			}
 		}

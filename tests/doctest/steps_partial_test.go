@@ -20,7 +20,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// These tests leave a customer's money on hold. Neither time nor a deploy may hide such a payout.
+// These tests cover payouts that stop partway, leaving the customer's money on hold. Such payouts must stay visible to
+// operators, even after a deploy or after the deduplication window has passed.
 
 const longerThanPayoutWindow = 60 * 24 * time.Hour
 
@@ -76,7 +77,7 @@ func (p *twoStepPayouts) runFor(t *testing.T, d time.Duration) {
 	}
 }
 
-// wantListed counts the operations that an operator sees on the attention list.
+// wantListed checks the number of operations that an operator sees on the attention list.
 func (p *twoStepPayouts) wantListed(t *testing.T, want int) {
 	t.Helper()
 	client, err := dedupe.NewClient(p.cfg.Store, dedupe.Config{})
@@ -89,7 +90,7 @@ func (p *twoStepPayouts) wantListed(t *testing.T, want int) {
 	}
 }
 
-// The operation that should end the hold uses up its attempts before its first step.
+// The operation that should settle or release the hold runs out of attempts before it reaches its first step.
 func TestHoldThatNobodyHasEndedStaysListed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -125,7 +126,8 @@ func TestPartialPayoutGoesOnAfterTheWindow(t *testing.T) {
 	})
 }
 
-// A deploy changes the body's type. Whoever reads the dead letter must not resend the payout under a new key.
+// A deploy changes the body type, so the message of a partially completed payout no longer decodes. The dead letter
+// must mention the completed step, so that an operator doesn't resend the payout under a new key.
 func TestMalformedDeadLetterSaysThatThePayoutIsPartial(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -156,7 +158,7 @@ func TestOutageOfTheBankLeavesFewHolds(t *testing.T) {
 				p.send(strconv.Itoa(i), time.Now())
 			}
 			p.runFor(t, outage)
-			const maxHolds = 50 + 16 // MaxPartial and the handlers that were running
+			const maxHolds = 50 + 16 // MaxPartial plus the handlers that were already running
 			if got := p.holds.Load(); got == 0 || got > maxHolds || len(p.queue.DeadLetters()) > 0 {
 				t.Errorf("after %s: got %d holds and %d dead letters, want 1 to %d and none",
 					outage, got, len(p.queue.DeadLetters()), maxHolds)
@@ -165,7 +167,8 @@ func TestOutageOfTheBankLeavesFewHolds(t *testing.T) {
 	}
 }
 
-// If a lookup that finds the last step completed the operation, the handler's message would never be sent.
+// The handler must run again even if a lookup confirms its last step. If the lookup completed the operation by itself,
+// the handler's outbox message would never be sent.
 func TestCrashAfterTheLastStepLosesNoOutboxMessage(t *testing.T) {
 	t.Parallel()
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
@@ -173,7 +176,7 @@ func TestCrashAfterTheLastStepLosesNoOutboxMessage(t *testing.T) {
 		find := func(_ context.Context, q reconcile.Query) (string, bool, error) {
 			return q.DownstreamKey, transfers[q.DownstreamKey] > 0, nil
 		}
-		// A key from the body can have characters that a key in an attribute must not have.
+		// A key taken from the body may contain characters that aren't allowed in a key attribute.
 		cfg := consumer.Config{Operation: "payout", Key: consumer.KeyField("/order", "/line")}
 		cfg.Recovery = reconcile.Lookup(time.Minute, reconcile.Step("transfer", find))
 		cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ any) (string, error) {

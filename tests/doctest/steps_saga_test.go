@@ -18,13 +18,13 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
-// This file runs the sign-up of docs/steps.md.
+// This file tests the sign-up saga in docs/steps.md.
 
 type SignUp struct{ Customer string }
 
 var signUpMessage = consumertest.Message("sign-up-17", SignUp{Customer: "ann"})
 
-// accountService executes each key once.
+// accountService is a fake provider that deduplicates requests by idempotency key.
 type accountService struct{ opened, closed keyLog }
 
 func (a *accountService) Open(_ context.Context, key, _ string) (string, error) {
@@ -42,11 +42,11 @@ func (l *keyLog) executeOnce(key string) (string, error) {
 	return l.execute(key)
 }
 
-// licenseShop ignores keys.
+// licenseShop is a fake provider that ignores idempotency keys.
 type licenseShop struct {
 	keyLog
 
-	timeouts int // how many more requests never arrive
+	timeouts int // number of upcoming requests that will time out without reaching the shop
 	declines bool
 }
 
@@ -134,7 +134,7 @@ func TestSagaCompensatesOnceOrWaitsForAnOperatorAfterEveryCrash(t *testing.T) {
 		end := w.Run(signUp(accounts, &licenseShop{declines: true}), signUpMessage)
 		opened, closed := len(accounts.opened.keys), len(accounts.closed.keys)
 		compensated := end == consumertest.Completed && closed == 1
-		needsOperator := end == consumertest.Unknown && closed == 0 // The crash has interrupted the purchase.
+		needsOperator := end == consumertest.Unknown && closed == 0 // The crash interrupted the purchase.
 		if opened != 1 || (!compensated && !needsOperator) {
 			t.Errorf("%s with %d accounts opened and %d closed", end, opened, closed)
 		}
@@ -157,7 +157,7 @@ func classifyShop(r provider.Response) provider.Classification {
 	return nil
 }
 
-// rejectingShop responds to its first requests with a 400 and an error code, and then sells the license.
+// rejectingShop responds to the first few requests with a 400 and an error code, and then sells the license.
 type rejectingShop struct {
 	keyLog
 

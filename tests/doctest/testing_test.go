@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// This file runs the code of docs/testing.md and docs/configuration.md.
+// This file tests the code samples in docs/testing.md and docs/configuration.md.
 
 type Reminder struct{ To string }
 
@@ -100,7 +100,7 @@ func TestCommonSettingsWorkTogether(t *testing.T) {
 	cfg.Backoff = 5 * time.Second              // the first delay before a retry; it doubles
 	cfg.Timeout = 2 * time.Minute              // for one attempt
 	cfg.DrainTimeout = 10 * time.Second        // for running handlers to finish at shutdown
-	cfg.Key = consumer.KeyField("/invoice_id") // if the idempotency key is in the body
+	cfg.Key = consumer.KeyField("/invoice_id") // reads the idempotency key from the body
 
 	m := consumertest.Message("", `{"invoice_id": "invoice-17", "to": "ann@example.com"}`)
 	if status := consumertest.New(t).Run(cfg, m); status != consumertest.Completed {

@@ -21,7 +21,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file plays the deploys of docs/upgrading.md that change routes. Old and new workers run side by side.
+// This file simulates the rolling deploys in docs/upgrading.md that change routes, with old and new workers running
+// side by side.
 
 type shopJob struct {
 	ID        string    `json:"id"`
@@ -29,13 +30,14 @@ type shopJob struct {
 	CreatedAt time.Time `json:"created_at"`
 }
 
-// A fleet is a queue, a store and their workers. It is also their provider, which knows keys.
+// A fleet is a set of workers that share a queue and a store. It also acts as their provider, which honors idempotency
+// keys.
 type fleet struct {
 	t       *testing.T
 	queue   *memqueue.Queue
 	records *memstore.Store
 	sent    []memqueue.Message
-	waits   atomic.Int32 // deliveries that met a worker without their route
+	waits   atomic.Int32 // number of deliveries to a worker that had no matching route
 
 	mu      sync.Mutex
 	effects map[string]map[string]bool // the keys that the provider has seen for each kind and id
@@ -51,7 +53,8 @@ func inFleet(t *testing.T, play func(*testing.T, *fleet)) {
 	})
 }
 
-// perform loses the first response for each key. So each job is unknown for a while, and any worker may get its retry.
+// perform executes a job but drops the first response for each key. This leaves every job's outcome temporarily unknown
+// and forces a retry, which any worker may receive.
 func (f *fleet) perform(kind, key string, j shopJob) (id string, _ error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -77,7 +80,7 @@ func (f *fleet) Send(_ context.Context, key string, j shopJob) (string, error) {
 func (f *fleet) start(cfg consumer.Config) *workertest.RunningWorker {
 	f.t.Helper()
 	cfg.Source, cfg.Store, cfg.Logger = f.queue.Source(), f.records, slog.New(slog.DiscardHandler)
-	cfg.Backoff = time.Minute // Unknown outcomes outlast a stage of the deploy.
+	cfg.Backoff = time.Minute // Long enough that outcomes stay unknown across stages of the deploy.
 	cfg.Observe = func(_ context.Context, e consumer.Event) {
 		if e.InvalidReason == deadletter.UnknownOperation {
 			f.waits.Add(1)
@@ -90,7 +93,7 @@ func (f *fleet) start(cfg consumer.Config) *workertest.RunningWorker {
 	return workertest.StartWorker(f.t, c)
 }
 
-// send sends a job. An empty name leaves out Operation-Name.
+// send enqueues a job. If name is empty, the Operation-Name attribute is omitted.
 func (f *fleet) send(name string, j shopJob) {
 	body, _ := json.Marshal(j)
 	m := memqueue.Message{Attributes: map[string]string{queue.DefaultKeyAttribute: j.ID}, Body: body}
@@ -101,14 +104,15 @@ func (f *fleet) send(name string, j shopJob) {
 	f.queue.Send(m)
 }
 
-// sendAllAgain lets the first attempts run, and then repeats every message so far.
+// sendAllAgain lets the first attempts run and then resends every message sent so far.
 func (f *fleet) sendAllAgain() {
 	workertest.AdvanceFakeTime(time.Second)
 	f.queue.Send(f.sent...)
 	workertest.AdvanceFakeTime(10 * time.Second)
 }
 
-// finish waits for the last retries, and counts the jobs that took effect and those that did so twice.
+// finish waits for the remaining retries. It returns the number of jobs that took effect and the number of duplicate
+// executions.
 func (f *fleet) finish() (done, repeated int) {
 	f.t.Helper()
 	workertest.AdvanceFakeTime(time.Hour)
@@ -131,7 +135,8 @@ func (f *fleet) wantEachOnce(jobs int) {
 	}
 }
 
-// roll goes from one version to another, and calls stage with old workers, with both, and with new ones.
+// roll performs a rolling deploy from one config to another. It calls stage three times: with only the old worker
+// running, with both, and with only the new one.
 func (f *fleet) roll(from, to consumer.Config, stage func()) (last *workertest.RunningWorker) {
 	old := f.start(from)
 	stage()
@@ -161,7 +166,7 @@ func TestRollingDeployThatAddsOrRenamesATypeLosesAndRepeatsNothing(t *testing.T)
 				{Operation: "mail", Handler: consumer.Call(f.Send), Recovery: day},
 			}}
 			orders := 0
-			stage := func() { // The new producer comes too early, and repeats the old one's refunds.
+			stage := func() { // The new producer is deployed too early and duplicates the old producer's refunds.
 				for range 10 {
 					orders++
 					for _, name := range []string{"refund", "refund.v2", "mail"} {
@@ -184,7 +189,7 @@ func TestRollingDeployThatAddsOrRenamesATypeLosesAndRepeatsNothing(t *testing.T)
 	}
 }
 
-// theSwitch is the worker before the split.
+// theSwitch returns the config from before the split into routes: a single handler that switches on the job type.
 func theSwitch(f *fleet) consumer.Config {
 	return consumer.Config{
 		Operation: "jobs", Recovery: dedupe.SameKey(24 * time.Hour),
@@ -224,7 +229,7 @@ func splitAtTheCutover(f *fleet) (cfg consumer.Config) {
 	return cfg
 }
 
-// sendJobs sends a refund and a mail with keys of their own, and then every job so far again.
+// sendJobs sends a refund job and a mail job, each with a new key, and then resends all jobs sent so far.
 func (f *fleet) sendJobs(created time.Time) {
 	for _, kind := range []string{"refund", "mail"} {
 		f.send("", shopJob{ID: fmt.Sprint("job-", len(f.sent)), Type: kind, CreatedAt: created})
@@ -232,7 +237,8 @@ func (f *fleet) sendJobs(created time.Time) {
 	f.sendAllAgain()
 }
 
-// deployBeforeTheCutover replaces the switch. Some of its jobs have no time.
+// deployBeforeTheCutover rolls from the single-handler worker to the given config, while sending jobs that either
+// predate the cutover or have no creation time.
 func (f *fleet) deployBeforeTheCutover(to consumer.Config) *workertest.RunningWorker {
 	return f.roll(theSwitch(f), to, func() {
 		f.sendJobs(time.Time{})
@@ -246,7 +252,7 @@ func TestSplitAtACutoverRepeatsNothing(t *testing.T) {
 		f.deployBeforeTheCutover(splitAtTheCutover(f)).Stop() // Until the cutover, a rollback is safe.
 		defer f.deployBeforeTheCutover(splitAtTheCutover(f)).Stop()
 		f.sendJobs(cutover)
-		for _, kind := range []string{"refund", "mail"} { // The switch would have rejected the second of these.
+		for _, kind := range []string{"refund", "mail"} { // The old worker would reject the second job as key reuse.
 			f.send("", shopJob{ID: "order-17", Type: kind, CreatedAt: cutover})
 		}
 		jobs := len(f.sent)

@@ -18,13 +18,13 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the routes of docs/workers.md.
+// This file tests the routing examples in docs/workers.md.
 
-// storefront notes each effect.
+// storefront fakes the bank, the mailer and the invoice renderer, and records their side effects.
 type storefront struct {
 	mu      sync.Mutex
 	effects []string
-	keys    sync.Map // that the bank has seen
+	keys    sync.Map // idempotency keys that the bank has seen
 }
 
 type shopOrder struct{}
@@ -136,7 +136,7 @@ func TestRoutesOfTheGuideSurviveEveryCrash(t *testing.T) {
 	})
 }
 
-// runTypes sends one message of each type, in order, all with the same key and body. Each must be acked.
+// runTypes sends one message of each type in order, all with the same key and body, and checks that all are acked.
 func runTypes(t *testing.T, cfg consumer.Config, types []string) {
 	t.Helper()
 	jobs := memqueue.New(memqueue.Config{})

@@ -23,9 +23,9 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the blocks of docs/workers.md, apart from its routes.
+// This file tests the code samples in docs/workers.md, except those about routing.
 
-// A backlogEnv is a queue of jobs, with the config of a worker for it.
+// A backlogEnv holds a job queue and the config of a worker that consumes it.
 type backlogEnv struct {
 	queue   *memqueue.Queue
 	cfg     consumer.Config
@@ -44,7 +44,7 @@ func newBacklogEnv(job func(context.Context) error) *backlogEnv {
 	return env
 }
 
-// send sends the keys order-0, order-1 and so on. The group and the tenant may be empty.
+// send enqueues count messages with the keys order-0, order-1 and so on. The group and the tenant may be empty.
 func (env *backlogEnv) send(count int, group, tenant string) {
 	for i := range count {
 		attributes := map[string]string{queue.DefaultKeyAttribute: fmt.Sprint("order-", i)}
@@ -91,7 +91,7 @@ func runUntilSignaled(ctx context.Context, cfg consumer.Config) error {
 	return consumer.Run(ctx, cfg)
 }
 
-// A real signal would reach the other tests too, so this one cancels the parent context.
+// This test cancels the parent context instead of sending a real signal, which would also affect other tests.
 func TestShutdownAcksTheRunningJob(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -136,7 +136,8 @@ func TestPausedWorkerStartsNothingUntilResumed(t *testing.T) {
 	})
 }
 
-// TestQuickTakeoverAndItsPrice measures these settings.
+// These settings are only compiled here. Their effect is measured in tests/flow by
+// TestQuickTakeoverAndItsPrice.
 func _(cfg *consumer.Config, url string) {
 	cfg.Dedupe.Lease = 24 * time.Second
 	cfg.Source = sqs.Queue(url, sqs.Config{VisibilityTimeout: 30 * time.Second})
@@ -168,7 +169,7 @@ func TestTenantLimiterDelaysKeysBeyondTheBurst(t *testing.T) {
 			t.Fatal(err)
 		}
 		env.start(t)
-		// Concurrent claims can overshoot the burst, so use it up before the excess arrives.
+		// Concurrent claims can overshoot the burst, so exhaust it before sending the extra messages.
 		env.send(200, "", "acme")
 		env.wantStartedAfter(t, time.Millisecond, 200)
 		env.send(203, "", "acme") // The first 200 are duplicates.

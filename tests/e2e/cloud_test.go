@@ -27,20 +27,20 @@ import (
 
 const table = "claimonce"
 
-// cloud is SQS and DynamoDB in the process, reached by the real adapter, the real store and the AWS SDK, on the
-// bubble's clock.
+// cloud is an in-process emulation of SQS and DynamoDB that runs on the synctest clock. Workers access it through the
+// real adapter, store and AWS SDK.
 type cloud struct {
 	t      *testing.T
 	server *awstest.Server
 	cfg    aws.Config
 	sqs    *sqs.Client
 	dynamo *dynamodb.Client
-	queue  string // URLs
-	dead   string
-	access adapter.Config // each worker's, to the queue
+	queue  string         // URL of the work queue
+	dead   string         // URL of the dead-letter queue
+	access adapter.Config // SQS adapter config used by every worker
 }
 
-// inCloud runs a test with a harness between a real queue and a real table.
+// inCloud runs f in a synctest bubble, with a harness backed by an emulated SQS queue and DynamoDB table.
 func inCloud(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -67,7 +67,7 @@ func newCloud(t *testing.T, server *awstest.Server, name string) *cloud {
 	return c
 }
 
-// plugged is the same cloud, reached over a connection that can be cut.
+// plugged returns a copy of c that uses its own connection, along with that connection so that the test can cut it.
 func (c *cloud) plugged() (*cloud, *plug) {
 	p := &plug{base: c.server.Client(), cut: make(chan struct{})}
 	own := *c
@@ -75,18 +75,18 @@ func (c *cloud) plugged() (*cloud, *plug) {
 	return &own, p
 }
 
-// use makes new clients that call over a connection.
+// use replaces the AWS clients with ones that send their requests through conn.
 func (c *cloud) use(conn aws.HTTPClient) {
 	c.cfg.HTTPClient = conn
 	c.sqs, c.dynamo = sqs.NewFromConfig(c.cfg), dynamodb.NewFromConfig(c.cfg)
 }
 
-// plug is a connection. While it is out every call fails, those under way too.
+// plug is an HTTP client that can be disconnected. While it is disconnected, all calls fail, including those in flight.
 type plug struct {
 	base *http.Client
 
 	mu  sync.Mutex
-	cut chan struct{} // closed while it is out
+	cut chan struct{} // closed while disconnected
 }
 
 func (p *plug) out() <-chan struct{} {
@@ -118,7 +118,7 @@ func (p *plug) Do(r *http.Request) (*http.Response, error) {
 	case <-out:
 		return nil, workertest.ErrInjected
 	default:
-		return p.base.Do(r.WithContext(ctx)) // the in-memory response is whole: it outlives the context
+		return p.base.Do(r.WithContext(ctx)) // The response is fully buffered, so it stays readable after cancel.
 	}
 }
 
@@ -158,7 +158,7 @@ func (c *cloud) dropTable() {
 	}
 }
 
-// source is a worker's own access to the queue.
+// source returns a new SQS source for one worker.
 func (c *cloud) source() queue.Source {
 	c.t.Helper()
 	s, err := adapter.New(c.sqs, c.queue, c.access)
@@ -189,7 +189,7 @@ func (c *cloud) send(body string, attributes map[string]types.MessageAttributeVa
 	return *out.MessageId
 }
 
-// keyed sends a message with a key, and with further attributes as pairs of name and value.
+// keyed sends a message with an idempotency key and returns its id. Extra attributes are given as name-value pairs.
 func (c *cloud) keyed(key, body string, pairs ...string) string {
 	c.t.Helper()
 	attrs := map[string]types.MessageAttributeValue{}
@@ -233,7 +233,7 @@ func (c *cloud) wantState(key dedupe.Key, want store.State) store.Record {
 	return rec
 }
 
-// wantEmpty: every message was deleted, none is a dead letter.
+// wantEmpty checks that both the work queue and the dead-letter queue are empty.
 func (c *cloud) wantEmpty() {
 	c.t.Helper()
 	if got := c.left(); len(got) != 0 {
@@ -244,7 +244,7 @@ func (c *cloud) wantEmpty() {
 	}
 }
 
-// wantDead: there is one dead letter, with a reason and the whole message.
+// wantDead returns the dead letter with the given reason and body, and fails the test if there is none.
 func (c *cloud) wantDead(reason, body string) awstest.Message {
 	c.t.Helper()
 	for _, m := range c.deadLetters() {
@@ -256,7 +256,7 @@ func (c *cloud) wantDead(reason, body string) awstest.Message {
 	return awstest.Message{}
 }
 
-// maxReceives sets the queue's own limit on deliveries.
+// maxReceives sets maxReceiveCount in the queue's redrive policy.
 func (c *cloud) maxReceives(n int) {
 	c.t.Helper()
 	policy, err := json.Marshal(map[string]any{"deadLetterTargetArn": c.arn(c.dead), "maxReceiveCount": n})

@@ -15,12 +15,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// crashes are operations whose worker is killed before the effect (A), after it (B), and after it while the bank does
-// not know yet (C).
+// crashes is a set of operations whose worker is killed at one of three points: before the payment (ids starting with
+// A), after the payment (B), or after a payment that the bank cannot report yet (C).
 type crashes struct {
 	bank *bank
 	at   chan struct{}
-	n    int // of each
+	n    int // number of operations per crash point
 }
 
 func (c *crashes) all(f func(id string, paid, known bool)) {
@@ -44,7 +44,7 @@ func (c *crashes) call(h *harness) func(context.Context, string, order) (string,
 	}
 }
 
-// resolutions counts what reconcilers resolved, by key.
+// resolutions counts how many times the reconcilers resolved each key.
 type resolutions struct {
 	mu sync.Mutex
 	by map[string]int
@@ -64,8 +64,8 @@ func (r *resolutions) of(id string) int {
 	return r.by[id]
 }
 
-// Crash points before and after the effect leave the same record. Two workers, each with a reconciler, meet
-// them at once, and later again.
+// A crash leaves the same record whether it happens before or after the payment. Two workers, each with a reconciler,
+// recover these records concurrently, and later recovery passes must not repeat any work.
 // Reported elsewhere: crashes before and after the effect left the same record.
 // https://github.com/zenml-io/zenml/issues/5255
 func TestCrashPointsInTheCloud(t *testing.T) {
@@ -78,14 +78,14 @@ func TestCrashPointsInTheCloud(t *testing.T) {
 				h.Config.Reconciler.Observe = told.observe
 				tuned := dedupetest.EngineTimeoutsOf(&h.Config.Dedupe)
 				tuned.AttentionPollInterval, tuned.MaxLookupBackoff = 30*time.Second, 5*time.Minute
-				// By the list both reconcilers know of a record before it is due; both read it before either has
-				// it, and one asks for a while.
+				// Make the reconcilers race. Both find each record on the attention list before it is due, both read it
+				// before either claims it, and the winner's lookup is slow.
 				h.Config.Recovery = c.bank.lookup(time.Minute)
 				if voids {
 					h.Config.Recovery = c.bank.voids(time.Minute)
 				}
 				h.cloud.server.Inject(awstest.Delay("GetItem", 0, 50*time.Millisecond))
-				c.bank.takes = time.Second // for each key, and every lookup under Void adds one
+				c.bank.takes = time.Second // per downstream key; under Void, every lookup adds another key
 				h.SetCallHandler(c.call(h))
 				c.all(func(id string, _, known bool) {
 					h.cloud.keyed(id, `{"amount":1}`)
@@ -97,7 +97,7 @@ func TestCrashPointsInTheCloud(t *testing.T) {
 				c.check(t, h, told)
 				lookups := map[string]int{}
 				c.all(func(id string, _, known bool) { lookups[id] = c.bank.lookupCount(id) })
-				c.recoverAll(t, h) // once more: a resolved record stays as it is
+				c.recoverAll(t, h) // A second pass must leave resolved records unchanged.
 				c.check(t, h, told)
 				c.all(func(id string, _, known bool) {
 					if got := c.bank.lookupCount(id); known && got != lookups[id] {
@@ -115,7 +115,8 @@ func TestCrashPointsInTheCloud(t *testing.T) {
 	}
 }
 
-// recoverAll runs two workers at once, each over its own connections. Their reconcilers also find records by the list.
+// recoverAll runs two workers concurrently, each with its own connection. Their reconcilers also discover records
+// through the attention list.
 func (c *crashes) recoverAll(t *testing.T, h *harness) {
 	t.Helper()
 	one, _ := h.startPlugged()

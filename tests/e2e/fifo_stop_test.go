@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A long poll returns ten messages 200 ms after the stop began. They go back at once, in order and
-// without a record.
+// Ten messages arrive during a long poll, 200 ms after shutdown begins. The worker must return them to the queue
+// immediately, preserving their order and without creating records.
 func TestFIFOPollReturnsAfterTheStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -54,8 +54,9 @@ func TestFIFOPollReturnsAfterTheStop(t *testing.T) {
 	})
 }
 
-// With a grace shorter than the handler, its context ends, the claim is given back by the mode, and the message
-// goes back at once: another worker has it within seconds, and what is behind it comes after it.
+// If a handler outlasts the drain timeout, its context is canceled, its claim is released according to the recovery
+// mode, and its message is requeued immediately. If the mode allows a retry, another worker runs the message within
+// seconds, ahead of the rest of its group.
 func TestFIFOStopWithoutTimeToFinish(t *testing.T) {
 	for _, c := range []struct {
 		mode  store.RecoveryMode
@@ -69,7 +70,7 @@ func TestFIFOStopWithoutTimeToFinish(t *testing.T) {
 		t.Run(c.mode.String(), func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, h *harness) {
 				h.Config.Recovery, h.Config.DrainTimeout = inMode(c.mode), time.Second
-				h.cloud.access.WaitTime = time.Second // A stop waits for the poll.
+				h.cloud.access.WaitTime = time.Second // Shutdown waits for the long poll to return.
 				var cause error
 				h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 					err := wait(ctx, 3*time.Second)
@@ -102,7 +103,8 @@ func TestFIFOStopWithoutTimeToFinish(t *testing.T) {
 	}
 }
 
-// An unknown head: the group waits for it, or goes on without it, as the configuration says.
+// When the first message in a group has an unknown outcome, DeadLetterUnknownInGroup determines whether the group waits
+// for that message or continues without it.
 func TestFIFOUnknownGroups(t *testing.T) {
 	for name, skip := range map[string]bool{"block": false, "skip": true} {
 		t.Run(name, func(t *testing.T) {
@@ -116,7 +118,7 @@ func TestFIFOUnknownGroups(t *testing.T) {
 				}
 				die(t, r, "b1")
 				r.cloud.toGroup("a", "a1", "a2")
-				r.cloud.toGroup("b", "b1", "b2") // found with an expired lease, not seen to fail
+				r.cloud.toGroup("b", "b1", "b2") // b1 becomes unknown through an expired lease, not an error.
 				w := r.StartWorker()
 				elapse(5 * time.Minute)
 				for _, id := range []string{"a1", "b1"} {

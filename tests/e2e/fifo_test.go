@@ -30,7 +30,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// inFIFOCloud runs a test with a harness between a FIFO queue and a table.
+// inFIFOCloud is like inCloud but uses a FIFO queue.
 func inFIFOCloud(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Helper()
 	inCloud(t, func(t *testing.T, h *harness) {
@@ -39,7 +39,7 @@ func inFIFOCloud(t *testing.T, f func(t *testing.T, h *harness)) {
 	})
 }
 
-// useFIFO makes the cloud's queue a FIFO queue.
+// useFIFO replaces the work queue and the dead-letter queue with FIFO queues.
 func (c *cloud) useFIFO(visibility string, maxReceives int) {
 	c.t.Helper()
 	c.dead = c.makeQueue("work-dead.fifo", map[string]string{"FifoQueue": "true", "MessageRetentionPeriod": "1209600"})
@@ -52,7 +52,7 @@ func (c *cloud) useFIFO(visibility string, maxReceives int) {
 	})
 }
 
-// toGroup sends messages to a group in order, each with the key that is named, under deduplication ids of their own.
+// toGroup sends one message per key to a FIFO group, in order. Each message gets a unique deduplication id.
 func (c *cloud) toGroup(group string, keys ...string) (ids []string) {
 	c.t.Helper()
 	for _, key := range keys {
@@ -74,15 +74,16 @@ func (c *cloud) deduplicated(group, key, id string) string {
 	return *out.MessageId
 }
 
-// extensionsFail lets no visibility of 30 s be extended; nacks go through.
+// extensionsFail makes every 30-second visibility extension fail. Nacks still succeed.
 func (c *cloud) extensionsFail() (remove func()) {
 	f := awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusInternalServerError, "InternalError")
 	f.Match = func(call awstest.Call) bool { return strings.Contains(string(call.Body), `"VisibilityTimeout":30`) }
 	return c.server.Inject(f)
 }
 
-// The handler ends a second after the visibility did, and the FIFO queue rejects the delete. The record was
-// completed before: a failed ack, no failed handler. No attempt is burned, and the redelivery is replayed.
+// The handler returns one second after the visibility timeout expires, so the FIFO queue rejects the delete. Because
+// the record is already completed, this counts as a failed ack rather than a failed attempt, and the redelivered
+// message is skipped.
 func TestFIFODeleteByAnExpiredHandle(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, r *harness) {
 		remove := r.cloud.extensionsFail()
@@ -120,8 +121,8 @@ func TestFIFODeleteByAnExpiredHandle(t *testing.T) {
 	})
 }
 
-// A job of seven minutes whose key is sent again after six, when the queue no longer recognizes even the same
-// deduplication id. Two workers; the key alone keeps the second from running.
+// A seven-minute job is resent after six minutes, by which time SQS has forgotten its deduplication id. With two
+// workers running, only the idempotency key prevents the duplicate from being processed.
 // Reported elsewhere: a seven-minute job outlasted FIFO's five-minute deduplication.
 // https://github.com/aws-powertools/powertools-lambda-python/issues/2023
 func TestFIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
@@ -167,8 +168,8 @@ func TestFIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 	}
 }
 
-// A head that fails permanently stands in the way of its own group only, for as long as its attempts last, and
-// that shows.
+// A message that keeps failing blocks only its own group, and only until it runs out of attempts. In the meantime,
+// Health reports the group as blocked.
 // Reported elsewhere: a poison message blocked its FIFO group for 90 minutes.
 // https://github.com/RobotLocomotion/drake/issues/11192
 func TestFIFOPoisonStopsItsGroupForABoundedTime(t *testing.T) {
@@ -215,7 +216,7 @@ func TestFIFOPoisonStopsItsGroupForABoundedTime(t *testing.T) {
 	})
 }
 
-// One batch; what is behind the failed message of its group goes back, the other group goes on.
+// When a message in a batch fails, the later messages in its group are requeued while the other group continues.
 // Reported elsewhere: messages overtook a failed one in their FIFO group.
 // https://github.com/aws-powertools/powertools-lambda-java/issues/1140
 func TestFIFOBatchStopsTheFailedGroupOnly(t *testing.T) {
@@ -261,11 +262,11 @@ func TestFIFOBatchStopsTheFailedGroupOnly(t *testing.T) {
 	})
 }
 
-// The next message of a group waits for the record of the previous one, and not for its delete.
+// The next message in a group starts once the previous outcome is recorded, without waiting for the SQS delete.
 func TestFIFOOutcomeIsRecordedBeforeTheNextStarts(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.server.Inject(awstest.Delay("PutItem", 10*time.Millisecond, 0))
-		h.cloud.server.Inject(awstest.Delay("DeleteMessageBatch", time.Second, time.Second)) // before and after
+		h.cloud.server.Inject(awstest.Delay("DeleteMessageBatch", time.Second, time.Second))
 		previous := map[string]string{"a2": "a1", "a3": "a2"}
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if id, ok := previous[op.Key().ID]; ok {
@@ -285,8 +286,8 @@ func TestFIFOOutcomeIsRecordedBeforeTheNextStarts(t *testing.T) {
 	})
 }
 
-// A retry in five minutes on a visibility of a minute. The queue waits, not the worker: no slot and no memory
-// is held.
+// A retry is delayed by five minutes on a queue with a one-minute visibility timeout. The message waits in the queue
+// rather than in the worker, so it uses no handler slot or memory.
 func TestFIFODelayIsTheQueues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHarness(t)
@@ -336,13 +337,14 @@ func TestFIFODelayIsTheQueues(t *testing.T) {
 	})
 }
 
-// ordered is a harness in which the order of effects is kept for each group: a key is its group's letter and a number.
+// ordered provides a handler that fails at random and records the order of side effects in each group. Each key starts
+// with its group's letter, followed by a number.
 type ordered struct {
 	d       *workertest.SeededRand
 	mu      sync.Mutex
 	effects map[string][]string
 	running map[string]int
-	beside  []string // keys that ran beside another one of their group
+	beside  []string // keys that ran concurrently with another key in the same group
 }
 
 func (o *ordered) handle(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -376,8 +378,8 @@ func (o *ordered) handle(ctx context.Context, op *dedupe.Operation, _ order) (st
 	return "done", nil
 }
 
-// Groups, faults of every call, handlers that fail, and deployments, on the real adapter and store: the effects of each
-// group are in the order of its messages, each once, and only what can never succeed is a dead letter.
+// This test subjects the real adapter and store to random AWS faults, handler failures and worker restarts. Each
+// group's side effects must happen exactly once and in message order, and only poison messages may be dead-lettered.
 func TestFIFORandomFaults(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for seed := range basetest.Seeds(t, basetest.SeedCount(1, 3)) {
@@ -427,7 +429,7 @@ func fifoRandomFaults(t *testing.T, h *harness, seed uint64) {
 	if left := h.cloud.left(); len(left) != 0 {
 		t.Errorf("%d messages are left, the first %+v", len(left), left[0])
 	}
-	dead := map[string]bool{} // there may be copies
+	dead := map[string]bool{} // a set, because a message may be dead-lettered more than once
 	for _, m := range h.cloud.deadLetters() {
 		dead[m.Attributes["Idempotency-Key"]] = true
 	}
@@ -441,7 +443,8 @@ func fifoRandomFaults(t *testing.T, h *harness, seed uint64) {
 	}
 }
 
-// sendOrdered fills five groups, and sends some keys again in their own group.
+// sendOrdered sends messages to five groups, including some duplicates. It returns the expected order of side effects
+// in each group, and the keys of the poison messages.
 func sendOrdered(h *harness) (want map[string][]string, poison []string) {
 	want = map[string][]string{}
 	for i := range 10 {

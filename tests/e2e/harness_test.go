@@ -43,7 +43,7 @@ var (
 	wait     = workertest.SleepContext
 )
 
-// inMode returns a recovery whose records have that mode. It asks no provider.
+// inMode returns a recovery that writes records with the given mode and never queries a provider.
 func inMode(mode store.RecoveryMode) dedupe.Recovery {
 	return map[store.RecoveryMode]dedupe.Recovery{
 		store.Rerun: dedupe.AtLeastOnce(), store.RerunUnlessStarted: dedupetest.RecoveryWithoutLookups(),
@@ -51,7 +51,7 @@ func inMode(mode store.RecoveryMode) dedupe.Recovery {
 	}[mode]
 }
 
-// harness is workertest's harness, with a cloud in place of its queue and its store.
+// harness extends workertest.Harness so that emulated AWS services can replace its queue and store.
 type harness struct {
 	*workertest.Harness
 
@@ -72,30 +72,30 @@ func newHarness(t *testing.T) *harness {
 	return h
 }
 
-// bank is a provider that recognizes no key by itself: each request pays, unless its key is void. It serves lookups
-// and voids by key.
+// bank is a fake provider that doesn't deduplicate: it pays every request unless the key has been voided. It supports
+// lookups and voids by key.
 type bank struct {
-	fakebank.Provider // A payment's reference is its operation's id.
+	fakebank.Provider // Each payment uses the operation id as its reference.
 
 	mu      sync.Mutex
-	lookups map[string]int  // by operation, as is silent
-	silent  map[string]bool // nothing is known of it yet
-	takes   time.Duration   // a response
+	lookups map[string]int  // number of lookups per operation id
+	silent  map[string]bool // ids of the operations whose lookups currently fail
+	takes   time.Duration   // latency of each lookup
 }
 
 func newBank() *bank { return &bank{lookups: map[string]int{}, silent: map[string]bool{}} }
 
 const charge = "charge"
 
-// maxLatency makes a reconciler wait for 30 s, with MaxClockSkew.
+// maxLatency is chosen so that a reconciler waits 30 seconds once MaxClockSkew is added.
 const maxLatency = 25 * time.Second
 
-// inCharge runs f as the step "charge", whose id is "done".
+// inCharge runs f as the "charge" step, which returns the provider id "done".
 func inCharge(ctx context.Context, op *dedupe.Operation, f func(key string) error) (string, error) {
 	return dedupe.Step(ctx, op, charge, func(_ context.Context, key string) (string, error) { return "done", f(key) })
 }
 
-// chargeEnds runs the step "charge" without an effect. The step returns err.
+// chargeEnds runs a "charge" step that returns err without paying.
 func chargeEnds(ctx context.Context, op *dedupe.Operation, err error) (string, error) {
 	return inCharge(ctx, op, func(string) error { return err })
 }
@@ -105,7 +105,7 @@ func (b *bank) pay(ctx context.Context, op *dedupe.Operation, _ order) (string, 
 	return inCharge(ctx, op, func(key string) error { return b.perform(op.Key().ID, key) })
 }
 
-// payThen pays, and calls then before the step ends.
+// payThen runs a "charge" step that makes a payment and returns the result of the then callback.
 func (b *bank) payThen(ctx context.Context, op *dedupe.Operation, then func() error) (string, error) {
 	return inCharge(ctx, op, func(key string) error {
 		if err := b.perform(op.Key().ID, key); err != nil {
@@ -115,7 +115,7 @@ func (b *bank) payThen(ctx context.Context, op *dedupe.Operation, then func() er
 	})
 }
 
-// call pays for the consumer.Call that ctx belongs to, and calls then before it returns.
+// call makes a payment from within a consumer.Call handler and returns the error from the then callback.
 func (b *bank) call(ctx context.Context, key string, then func() error) (string, error) {
 	if err := b.perform(idOf(ctx), key); err != nil {
 		return "", err
@@ -125,7 +125,7 @@ func (b *bank) call(ctx context.Context, key string, then func() error) (string,
 
 func succeeds() error { return nil }
 
-// idOf returns the idempotency key that a handler runs for.
+// idOf returns the idempotency key of the operation being handled.
 func idOf(ctx context.Context) string { return consumer.KeyFromContext(ctx).ID }
 
 func (b *bank) perform(id, key string) error {
@@ -143,7 +143,7 @@ func (b *bank) voids(maxLatency time.Duration) dedupe.Recovery {
 	return reconcile.Void(maxLatency, b.stepLookups(true)...)
 }
 
-// stepLookups look up the step "charge" and a Call.
+// stepLookups returns lookups for the "charge" step and for the implicit step of a consumer.Call handler.
 func (b *bank) stepLookups(void bool) []reconcile.StepLookup {
 	find := b.lookupFunc(void)
 	return []reconcile.StepLookup{reconcile.Step(charge, find), reconcile.Step(workertest.Operation, find)}
@@ -163,7 +163,7 @@ func (b *bank) lookupFunc(void bool) reconcile.LookupFunc {
 			return "", false, errors.New("the bank has not booked it yet")
 		}
 		if void {
-			_ = b.Void(q.DownstreamKey) // Only a journal can fail.
+			_ = b.Void(q.DownstreamKey) // Void can fail only when writing a journal, and this bank has none.
 		}
 		return "found", b.HasPaid(q.DownstreamKey), nil
 	}
@@ -188,8 +188,8 @@ func (b *bank) wantEffects(t *testing.T, id string, want int) {
 	}
 }
 
-// ownCheckpoints keeps a reconciler's checkpoints out of the table. They are written at random times, so they could use
-// up a fault that is meant for a message, or pass for a message's write.
+// ownCheckpoints keeps a reconciler's checkpoints out of the table. They are written at random times, so they could
+// consume a fault injected for a message or be mistaken for a write of a message's record.
 type ownCheckpoints struct {
 	*dynamo.Store
 

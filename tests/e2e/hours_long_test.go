@@ -17,13 +17,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// SQS hides a message for twelve hours at most. A handler that runs longer goes on under the lease of its record,
-// whoever gets the message meanwhile.
+// SQS hides a message for at most twelve hours. A handler that runs longer is still protected by its record's lease, no
+// matter which worker receives the message in the meantime.
 func TestHandlerOfThirteenHours(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		var log page
 		h.cloud.access.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		h.cloud.access.VisibilityTimeout = 10 * time.Minute // for fewer calls
+		h.cloud.access.VisibilityTimeout = 10 * time.Minute // reduces the number of extension calls
 		h.Config.Dedupe.Lease = 10 * time.Minute
 		h.Config.Timeout = consumer.NoTimeout
 		h.Handle = workertest.SlowHandler(13 * time.Hour)
@@ -55,8 +55,8 @@ func TestHandlerOfThirteenHours(t *testing.T) {
 	})
 }
 
-// On a standard queue: the queue waits for the next attempt, not the worker, which holds nothing meanwhile and
-// runs others. It waits for twelve hours at most: a longer delay ends then, and the attempt is made early.
+// On a standard queue, a message waits for its retry in the queue, leaving the worker free to process other messages.
+// SQS caps the delay at twelve hours, so a retry that requests a longer delay runs early.
 // Reported elsewhere: a retry waited in memory past the visibility timeout.
 // https://github.com/celery/celery/issues/4766
 func TestDelayIsTheQueuesAndHasAnEnd(t *testing.T) {
@@ -84,7 +84,7 @@ func TestDelayIsTheQueuesAndHasAnEnd(t *testing.T) {
 				h.cloud.keyed("other", `{"amount":1}`)
 				elapse(time.Second)
 				h.WantRuns("other", 1)
-				elapse(time.Second) // Its ack lingers.
+				elapse(time.Second) // Wait for the batched ack to be sent.
 				if held := one.Health().InFlight + two.Health().InFlight; held != 0 {
 					t.Errorf("%d messages are held while the queue waits, want none", held)
 				}
@@ -101,11 +101,11 @@ func TestDelayIsTheQueuesAndHasAnEnd(t *testing.T) {
 	}
 }
 
-// A message that waits behind a thirteen-hour handler goes to another worker after twelve hours. Its expired delivery
-// must not start.
+// A message waiting behind a thirteen-hour handler is redelivered after twelve hours, possibly to another worker. The
+// first worker must not run its expired delivery.
 func TestNothingStartsAfterTwelveHoursBehindAHead(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.access.VisibilityTimeout = 10 * time.Minute // for fewer calls
+		h.cloud.access.VisibilityTimeout = 10 * time.Minute // reduces the number of extension calls
 		h.Config.Dedupe.Lease = 10 * time.Minute
 		h.Config.Timeout = consumer.NoTimeout
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {

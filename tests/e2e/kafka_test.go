@@ -32,7 +32,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// topic is a Kafka topic of two partitions, which a harness's workers consume as one group.
+// topic is a Kafka topic with two partitions, which the harness's workers read as a single consumer group.
 type topic struct {
 	*kfake.Cluster
 
@@ -65,14 +65,14 @@ func onTopic(t *testing.T, f func(t *testing.T, h *harness, k *topic)) {
 	})
 }
 
-// start starts a worker with a membership of its own.
+// start starts a worker that joins the consumer group as a new member.
 func (k *topic) start(h *harness) *worker {
 	k.t.Helper()
 	h.Source = kafka.Topic("work", k.cfg)
 	return h.StartWorker()
 }
 
-// fill appends records to both partitions, each with a key of its own, and returns the keys.
+// fill appends records to both partitions, each with a unique key, and returns the keys.
 func (k *topic) fill(name string, each int) (keys []string) {
 	k.t.Helper()
 	var records []*kgo.Record
@@ -102,9 +102,10 @@ func (k *topic) wantCommitted(offset int64) {
 	}
 }
 
-// A partition moves to another worker while its fourth record runs, for longer than the rebalance waits, and
-// those behind it are done. The last commit's metadata lets the new owner skip those. Without it the new owner gets
-// all from the fourth on again. Either way it runs none of them.
+// A partition is reassigned while its fourth record is still running, because the handler outlasts the rebalance
+// timeout. The later records have already finished, and the metadata in the last commit lets the new owner skip them.
+// Without the metadata, the new owner receives everything from the fourth record onward. Either way, no record runs
+// twice.
 // Reported elsewhere: after a rebalance, finished records behind a slow one ran again.
 // https://github.com/RTBHOUSE/kafka-workers/issues/19
 func TestRebalanceBehindARecordThatRuns(t *testing.T) {
@@ -112,7 +113,7 @@ func TestRebalanceBehindARecordThatRuns(t *testing.T) {
 	t.Run("without metadata", func(t *testing.T) { rebalanceBehindARecord(t, (*topic).dropMetadata, 4) })
 }
 
-// dropMetadata makes the broker keep only the offsets of a commit.
+// dropMetadata makes the broker discard the metadata in offset commits.
 func (k *topic) dropMetadata() {
 	k.ControlKey(kmsg.OffsetCommit.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		for _, committed := range req.(*kmsg.OffsetCommitRequest).Topics {
@@ -161,7 +162,7 @@ func rebalanceBehindARecord(t *testing.T, prepare func(*topic), wantReplayed int
 }
 
 // The group's offsets are lost, and the window is deliberately shorter than the retention. Records within the
-// window are replayed, and older ones are rejected. None runs again.
+// window are skipped as duplicates, and older ones are rejected. None runs again.
 func TestForgottenPositionsAndAShortWindow(t *testing.T) {
 	onTopic(t, func(t *testing.T, h *harness, k *topic) {
 		h.Config.Dedupe.Window, h.Config.AcceptShortWindow = 24*time.Hour, "a test"
@@ -169,7 +170,7 @@ func TestForgottenPositionsAndAShortWindow(t *testing.T) {
 		w := k.start(h)
 		elapse(time.Minute)
 		w.Stop()
-		elapse(5 * 24 * time.Hour) // with nobody there: a member's heartbeats of days take a minute to play
+		elapse(5 * 24 * time.Hour) // No worker runs, because simulating days of heartbeats would take a minute.
 		young := k.fill("young", 20)
 		w = k.start(h)
 		elapse(time.Minute)
@@ -197,14 +198,15 @@ func TestForgottenPositionsAndAShortWindow(t *testing.T) {
 	})
 }
 
-// On Kafka: a worker died before some effects and after others. The bank confirms the paid steps, and the
-// rest pay once. Later records with the same Kafka key wait, even across a deployment. Other keys go on.
+// A Kafka worker dies after paying one operation but before paying another. A lookup confirms the paid step, and the
+// other operation is paid once. Later records with the same Kafka key wait, even across a restart, while records with
+// other keys proceed.
 func TestCrashPointsOverKafka(t *testing.T) {
 	onTopic(t, func(t *testing.T, h *harness, k *topic) {
 		b := newBank()
 		h.Config.Recovery, h.Handle = b.lookup(maxLatency), b.pay
-		h.Source = kafka.Topic("work", k.cfg) // The worker that died has read the same topic.
-		// Nobody records how these steps end.
+		h.Source = kafka.Topic("work", k.cfg) // The crashed worker was consuming the same topic.
+		// Simulate the crash by never recording the outcomes of these steps.
 		_, _ = chargeEnds(t.Context(), h.claimed("unpaid"), errPlain)
 		_, _ = b.payThen(t.Context(), h.claimed("paid"), func() error { return errPlain })
 		if err := h.Source.Close(t.Context()); err != nil {
@@ -223,7 +225,7 @@ func TestCrashPointsOverKafka(t *testing.T) {
 		elapse(30 * time.Minute)
 		w.Stop()
 		for _, id := range []string{"unpaid", "paid", "after-unpaid", "after-paid", "other"} {
-			h.WantRuns(id, 1) // The run of "paid" goes on after its step.
+			h.WantRuns(id, 1) // For "paid", the handler resumes after its completed step.
 			b.wantEffects(t, id, 1)
 			h.WantState(id, store.StateCompleted)
 		}
@@ -236,7 +238,7 @@ func TestCrashPointsOverKafka(t *testing.T) {
 	})
 }
 
-// claimed is an operation that a worker claimed that is never heard of again.
+// claimed claims an operation and never releases it, as if the worker had crashed.
 func (h *harness) claimed(id string) *dedupe.Operation {
 	h.T.Helper()
 	client := h.NewConsumer().Dedupe()
@@ -251,7 +253,7 @@ func (h *harness) claimed(id string) *dedupe.Operation {
 	return engine.WrapOpaque[dedupe.Operation](a.Operation)
 }
 
-// produce appends records of one Kafka key to the first partition.
+// produce appends records with the same Kafka key to the first partition.
 func (k *topic) produce(kafkaKey string, ids ...string) {
 	k.t.Helper()
 	for _, id := range ids {
@@ -265,9 +267,9 @@ func (k *topic) produce(kafkaKey string, ids ...string) {
 	}
 }
 
-// A worker died after its payment, and the message is gone.
-// So only a worker of the same reconcile group may ask the bank.
-// Another list of topics is the same source. Another first topic is not, even in the same group: it may pay elsewhere.
+// A worker dies after paying and its message is gone, so only a worker in the same reconcile group may look up the
+// payment. Adding or removing extra topics doesn't change the source's identity. Changing the first topic does, even
+// within the same consumer group, because that worker might use a different provider.
 func TestChangedListOfTopicsOrphansNoRecord(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for name, c := range map[string]struct {
@@ -314,7 +316,7 @@ func (k *topic) reading(topics []string) *kafka.Source {
 	return kafka.Topic(topics[0], cfg)
 }
 
-// forgetful loses the first response: the messages are there, and nobody knows.
+// forgetful is a sender whose first call delivers the messages but returns an error, as if the response had been lost.
 type forgetful struct {
 	store.Sender
 
@@ -331,8 +333,8 @@ func (f *forgetful) Send(ctx context.Context, d store.OutboxBatch) error {
 	return nil
 }
 
-// An operation's message to a Kafka topic is the next worker's operation: sent twice, it runs once, for the tenant that
-// asked.
+// An outbox message sent to a Kafka topic becomes an operation for the next worker. Even if it is sent twice, that
+// operation runs once, under the original tenant.
 func TestMessageSentTwiceToKafkaRunsOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -366,7 +368,7 @@ func TestMessageSentTwiceToKafkaRunsOnce(t *testing.T) {
 	})
 }
 
-// refundAndTell makes one refund, whose message is sent twice.
+// refundAndTell processes one refund whose outbox message is sent twice.
 func refundAndTell(t *testing.T, broker *kfake.Cluster, options []kgo.Opt, records store.Store) {
 	t.Helper()
 	sender := kafka.NewSender(kafka.SenderConfig{Brokers: broker.ListenAddrs(), Options: options})

@@ -17,10 +17,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A waking is what a worker does that was stopped in its step past its lease.
+// A waking describes what a handler does when it resumes after stalling in a step until its lease expired.
 type waking struct {
-	err     error // ends the step
-	another bool  // A second step follows.
+	err     error // error returned by the stalled step
+	another bool  // whether the handler then tries to run a second step
 }
 
 func wakings() map[string]waking {
@@ -34,13 +34,13 @@ func wakings() map[string]waking {
 	}
 }
 
-// stalled is a run of A that is stopped after its step is recorded and before its effect, until woken; the reconciler
-// finds nothing, and B runs.
+// stalled is a scenario in which worker A blocks after recording its step but before paying, until woken is closed.
+// Meanwhile the reconciler finds no payment, and worker B runs the operation.
 type stalled struct {
 	bank  *bank
 	woken chan struct{}
 	wakes waking
-	takes time.Duration // B's run
+	takes time.Duration // duration of worker B's attempt
 }
 
 func (s *stalled) recovery() dedupe.Recovery {
@@ -57,7 +57,7 @@ func (s *stalled) handle(h *harness) func(context.Context, *dedupe.Operation, or
 			return "RB", err
 		}
 		_, err := inCharge(ctx, op, func(string) error {
-			<-s.woken // ignores its context, as a stopped process does
+			<-s.woken // Ignore the context, as a suspended process would.
 			return s.wakes.err
 		})
 		if s.wakes.another {
@@ -87,8 +87,8 @@ func (h *harness) wantLost(id string) {
 	}
 }
 
-// With a reconciler: A is cut off past its lease, the bank has nothing, B runs and completes; then A wakes and
-// does its bookkeeping.
+// Worker A is disconnected until its lease expires. The reconciler finds no payment, so worker B runs and completes the
+// operation. When A resumes, it must not change the record.
 func TestStalledWorkerWakesAfterAReconciliation(t *testing.T) {
 	for name, wakes := range wakings() {
 		t.Run(name, func(t *testing.T) {
@@ -121,10 +121,10 @@ func TestStalledWorkerWakesAfterAReconciliation(t *testing.T) {
 	}
 }
 
-// With a reconciler: a worker's first attempt wakes after the same worker has claimed the operation again. Its
-// writes are rejected, because its token is stale. The second attempt is unaffected, and the provider is not asked
-// about it.
-// Reported elsewhere: the worker's name served as owner token, so a stalled attempt passed for its successor.
+// A stalled first attempt resumes after an identically configured worker in the same process has reclaimed the
+// operation. The first attempt's writes are rejected because its token is stale. The second attempt is unaffected, and
+// the reconciler doesn't query the provider about it.
+// Reported elsewhere: the worker's name was the owner token, so a stalled attempt was mistaken for its successor.
 // https://github.com/aegra/aegra/pull/547
 func TestStalledAttemptOfTheSameWorker(t *testing.T) {
 	for name, wakes := range wakings() {
@@ -172,12 +172,12 @@ func TestStalledAttemptOfTheSameWorker(t *testing.T) {
 	}
 }
 
-// Handlers run for ten minutes, with a reconciler on that looks at everything all the time. Their leases run,
-// so it touches none of them, also where the worker is cut off for as long as its lease allows.
+// Handlers run for ten minutes while a reconciler repeatedly scans all records. Their leases stay valid, so the
+// reconciler must leave them alone, even if the worker is disconnected for as long as its lease allows.
 func TestHealthyLongJobInTheCloud(t *testing.T) {
 	for _, c := range []struct {
 		mode  store.RecoveryMode
-		pause time.Duration // without a call that gets through, each minute
+		pause time.Duration // how long the worker is disconnected each minute
 	}{
 		{store.Rerun, 0},
 		{store.RerunUnlessStarted, 0},
@@ -189,16 +189,16 @@ func TestHealthyLongJobInTheCloud(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				const n = 5
 				b := newBank()
-				recovery := b.voids(11 * time.Second) // short, so that the reconciler is eager
+				recovery := b.voids(11 * time.Second) // A short maxLatency lets the reconciler act sooner.
 				h.Config.Recovery = inMode(c.mode)
 				if c.mode == store.RerunUnlessStarted {
 					h.Config.Recovery = recovery
 				}
-				h.cloud.access.VisibilityTimeout = 2 * time.Minute // longer than the pauses too
+				h.cloud.access.VisibilityTimeout = 2 * time.Minute // long enough to outlast each disconnection
 				dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).AttentionPollInterval = 15 * time.Second
 				h.Config.Reconciler.ScanInterval = 15 * time.Second
 				h.Config.Reconciler.Observe = func(_ context.Context, e reconcile.Event) {
-					if e.Kind != reconcile.KindError { // what is cut off may say so
+					if e.Kind != reconcile.KindError { // Errors are expected while disconnected.
 						t.Errorf("the reconciler did %+v", e)
 					}
 				}
@@ -211,7 +211,7 @@ func TestHealthyLongJobInTheCloud(t *testing.T) {
 				busy, plug := h.startPlugged()
 				elapse(5 * time.Second)
 				for i := range n {
-					// Copies, for the other worker to tell its reconciler of.
+					// Send duplicates so that the other worker reports these records to its reconciler.
 					h.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
 				}
 				idle := h.StartWorker()
@@ -250,7 +250,7 @@ func TestHealthyLongJobInTheCloud(t *testing.T) {
 	}
 }
 
-// reconcileBeside starts a reconciler that belongs to no worker.
+// reconcileBeside starts a standalone reconciler.
 func (h *harness) reconcileBeside(client *dedupe.Client, recovery dedupe.Recovery) (stop func()) {
 	h.T.Helper()
 	reconciler, err := reconcile.New(client, h.Operation, recovery, h.Config.Reconciler)
@@ -261,7 +261,7 @@ func (h *harness) reconcileBeside(client *dedupe.Client, recovery dedupe.Recover
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_ = reconciler.Run(ctx) // It always returns nil.
+		_ = reconciler.Run(ctx) // Run always returns nil.
 	}()
 	return func() { cancel(); <-done }
 }

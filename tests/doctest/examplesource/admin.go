@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Queue implements [admin.Queue], with the settings of the worker's source.
+// Queue implements [admin.Queue]. It takes the same settings as the worker's source.
 type Queue Config
 
 // Depth implements [admin.Queue].
@@ -20,8 +20,8 @@ func (q Queue) Depth(ctx context.Context) (admin.QueueDepth, error) {
 	return depth, explain("count", errors.Join(err, deadErr))
 }
 
-// OpenRedriver implements [admin.Queue]. The console may change m.Identity before it calls Send, so the copy gets that
-// field, and not the dead letter's header.
+// OpenRedriver implements [admin.Queue]. The console may change m.Identity before it calls Send, so the redriven copy
+// takes its identity from that field rather than from the dead letter's header.
 func (q Queue) OpenRedriver(context.Context) (*admin.Redriver, error) {
 	const hold = 15 * time.Minute // An operator needs time to read the dead letters.
 	dead := New(Config{Client: q.Client, Queue: q.DeadLetters, Visibility: hold})

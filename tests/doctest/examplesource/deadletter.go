@@ -26,9 +26,9 @@ func (s *Source) deadLetter(ctx context.Context, d *delivery, how queue.Settleme
 	return s.move(ctx, d, s.cfg.DeadLetters, headers)
 }
 
-// move copies a message to another queue, and then deletes it. In the other order, a crash would lose it.
+// move copies a message to another queue and then deletes the original. Deleting first could lose it in a crash.
 func (s *Source) move(ctx context.Context, d *delivery, to string, headers map[string]string) error {
-	// If another worker has the message by now, that worker makes the copy.
+	// Confirm that we still hold the message. If it was redelivered to another worker, leave the copy to that worker.
 	if err := s.cfg.Client.Touch(ctx, s.cfg.Queue, d.Receipt, s.cfg.Visibility); err != nil {
 		return err
 	}
@@ -41,8 +41,8 @@ func (s *Source) move(ctx context.Context, d *delivery, to string, headers map[s
 	return nil
 }
 
-// headersOfCopy returns the producer's headers, the identity, and the time of the first sending. Without that time, a
-// redriven copy would look new, and would pay again if its record has expired.
+// headersOfCopy returns the headers for a copy of the message: the producer's headers, the identity, and the original
+// send time. Without that time, a redriven copy would look new and would be paid again if its record had expired.
 func (d *delivery) headersOfCopy(identity string) map[string]string {
 	headers := map[string]string{}
 	maps.Copy(headers, d.Headers)
@@ -51,13 +51,13 @@ func (d *delivery) headersOfCopy(identity string) map[string]string {
 
 	m := d.message()
 	headers[deadletter.AttributeSentAt] = m.SentAt.UTC().Format(time.RFC3339Nano)
-	if m.DecodeErr != nil { // The time is unreadable, so the copy must be rejected too.
+	if m.DecodeErr != nil { // The original send time is invalid, so the copy must be rejected too.
 		headers[deadletter.AttributeSentAt] = "unknown"
 	}
 	return headers
 }
 
-// readDeadLetter reads back what a copy of the message was given.
+// readDeadLetter sets m's dead-letter reason, identity and original send time from its headers, if they are present.
 func readDeadLetter(m *queue.Message) {
 	m.DeadLetterReason, _, _ = m.Attribute(deadletter.AttributeReason)
 	m.Identity, _, _ = m.Attribute(deadletter.AttributeIdentity)
@@ -69,7 +69,7 @@ func readDeadLetter(m *queue.Message) {
 	switch {
 	case err != nil || sent.IsZero():
 		m.DecodeErr = errors.New("its header " + deadletter.AttributeSentAt + " is not a time")
-	case sent.Before(m.SentAt): // Anybody can set a header, so it must never make a message younger.
+	case sent.Before(m.SentAt): // Anyone can set this header, so never let it make a message look newer.
 		m.SentAt = sent
 	}
 }

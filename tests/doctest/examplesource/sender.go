@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/tests/doctest/examplesource/broker"
 )
 
-// Sender implements [store.Sender]. An outbox message's To is the name of a queue.
+// Sender implements [store.Sender]. An outbox message's To field names the destination queue.
 type Sender struct{ Client *broker.Client }
 
 // Describe implements [store.Sender].
@@ -27,8 +27,8 @@ func (Sender) Validate(d store.OutboxBatch) error {
 	return nil
 }
 
-// Send implements [store.Sender]. After an error or a crash it gets the messages again, so each carries its key, tenant
-// and creation time, by which the receiver recognizes a duplicate.
+// Send implements [store.Sender]. It may be called again with the same messages after an error or a crash, so each
+// message carries the key, tenant and creation time that the receiver needs to detect duplicates.
 func (s Sender) Send(ctx context.Context, d store.OutboxBatch) error {
 	for _, o := range d.Messages {
 		headers := map[string]string{}

@@ -1,5 +1,6 @@
-// Package examplesource is a whole adapter for Pigeon, a broker that does not exist. Copy it to write your own, and
-// read the comment of package queue first. It imports only what an adapter outside this repository can import.
+// Package examplesource is a complete adapter for Pigeon, a fictional message broker. To write your own adapter, read
+// the documentation of package queue and then copy this package. It imports only packages that are available to
+// adapters outside this repository.
 package examplesource
 
 import (
@@ -17,11 +18,11 @@ import (
 	"github.com/claimonce/claimonce/tests/doctest/examplesource/broker"
 )
 
-// Config names a queue.
+// Config specifies the queue to consume and how to access it.
 type Config struct {
 	Client      *broker.Client
 	Queue       string
-	DeadLetters string        // the queue for messages that cannot run
+	DeadLetters string        // the queue for messages that cannot be processed
 	Visibility  time.Duration // how long a received message is hidden
 }
 
@@ -29,21 +30,21 @@ type Config struct {
 type Source struct {
 	cfg Config
 
-	open      context.Context //nolint:containedctx // It ends with Close.
+	open      context.Context //nolint:containedctx // Close cancels this context.
 	stop      context.CancelFunc
-	receiving sync.Mutex // Close takes it, to wait for a running Receive.
+	receiving sync.Mutex // lets Close wait for an in-flight Receive
 	held      sync.Map   // the deliveries that Close must requeue
 }
 
-// A delivery is what the source keeps in a message's Receipt.
+// A delivery holds the source's state for a received message. It is stored in the message's Receipt field.
 type delivery struct {
-	broker.Message // as received, because a handler may change its own copy
+	broker.Message // the original message, since a handler may modify its copy
 
 	source *Source
 	acked  atomic.Bool
 }
 
-// New returns a source. It makes no call.
+// New returns a source for the configured queue. It does not contact the broker.
 func New(cfg Config) *Source {
 	s := &Source{cfg: cfg}
 	s.open, s.stop = context.WithCancel(context.Background())
@@ -75,7 +76,7 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]*queue.Message, erro
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(s.open, cancel)() //nolint:contextcheck // Close ends the call.
+	defer context.AfterFunc(s.open, cancel)() //nolint:contextcheck // Close must cancel the call.
 
 	pulled, err := s.cfg.Client.Pull(ctx, s.cfg.Queue, max(limit, 1), s.cfg.Visibility)
 	var messages []*queue.Message
@@ -121,15 +122,15 @@ func (s *Source) Settle(ctx context.Context, m *queue.Message, how queue.Settlem
 		err = s.cfg.Client.Release(ctx, s.cfg.Queue, d.Receipt, how.Delay)
 	case queue.DeadLettered:
 		err = s.deadLetter(ctx, d, how)
-	case queue.Abandoned: // The visibility timeout brings it back.
+	case queue.Abandoned: // The message is redelivered after the visibility timeout.
 	default:
 		err = errors.New("invalid disposition")
 	}
-	s.held.Delete(d) // After an error, the visibility timeout brings it back too.
+	s.held.Delete(d) // If settling failed, the message is redelivered after the visibility timeout.
 	return false, explain("settle", err)
 }
 
-// ack may be called twice, but the broker knows a receipt only once.
+// ack deletes the message. A repeated ack is a no-op, because the broker would reject the receipt the second time.
 func (s *Source) ack(ctx context.Context, d *delivery) error {
 	if d.acked.Load() {
 		return nil
@@ -156,14 +157,14 @@ func (s *Source) Close(ctx context.Context) error {
 	defer s.receiving.Unlock()
 	for held := range s.held.Range {
 		if d, ok := held.(*delivery); ok {
-			_ = s.cfg.Client.Release(ctx, s.cfg.Queue, d.Receipt, 0) // If this fails, the message only comes later.
+			_ = s.cfg.Client.Release(ctx, s.cfg.Queue, d.Receipt, 0) // A failure only delays redelivery.
 		}
 	}
 	s.held.Clear()
 	return nil
 }
 
-// explain tells the worker what a broker's error means.
+// explain adds context to a broker error and maps it to the matching queue error, if any, so the worker can act on it.
 func explain(what string, err error) error {
 	switch {
 	case err == nil:

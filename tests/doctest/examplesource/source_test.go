@@ -72,12 +72,12 @@ func deadLetters(ctx context.Context, client *broker.Client) (all []adaptertest.
 	return all, err
 }
 
-// A shop has a queue of refunds with one message. Each refund sends a receipt.
+// A shop is a test fixture whose queue starts with one refund message. Its handler sends a receipt for each refund.
 type shop struct {
 	t       *testing.T
 	cfg     examplesource.Config
 	records *memstore.Store
-	down    bool // Each attempt fails.
+	down    bool // if true, every attempt fails
 	paid    int
 }
 
@@ -129,7 +129,7 @@ func (s *shop) pull(name string) broker.Message {
 	return got[0]
 }
 
-// redrive sends the one dead letter back, with the code that the console and the command line use.
+// redrive moves the only dead letter back to its queue, using the same code as the console and the CLI.
 func (s *shop) redrive() {
 	s.t.Helper()
 	ctx, cfg := s.t.Context(), s.cfg
@@ -170,7 +170,8 @@ func TestRedrivenRefundIsPaidAndSendsItsReceipt(t *testing.T) {
 	})
 }
 
-// A paid refund has a dead letter too. That is sent back after the record has expired.
+// A dead-lettered duplicate of a paid refund is redriven after the refund's record has expired. Only the original send
+// time prevents a second payment.
 func TestCopyWithoutItsFirstTimePaysTwice(t *testing.T) {
 	t.Parallel()
 	for keepsTime, want := range map[bool]int{false: 2, true: 1} {

@@ -1,4 +1,4 @@
-// Command firstjob is the worker of docs/jobs.md.
+// Command firstjob is the example worker from docs/jobs.md.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Command firstoutbox is the complete producer of docs/outbox.md.
+// Command firstoutbox is the complete version of the example producer from docs/outbox.md.
 package main
 
 import (
@@ -34,7 +34,7 @@ func run(ctx context.Context) error {
 	if err := store.Check(ctx); err != nil {
 		return err
 	}
-	go store.RunSweeper(ctx, slog.Default()) // It deletes expired records.
+	go store.RunSweeper(ctx, slog.Default()) // The sweeper deletes expired records.
 
 	sender := sqs.NewSender(sqs.SenderConfig{}) // or kafka.NewSender
 	client, err := dedupe.NewClient(store, dedupe.Config{Sender: sender, Logger: slog.Default()})
@@ -48,7 +48,7 @@ func run(ctx context.Context) error {
 	if err := saveInvoice(ctx, pool, client, "invoice-18", "bob@example.com"); err != nil {
 		return err
 	}
-	relay.Run(ctx) // It sends what a crash has left unsent. In a server, run it in a goroutine.
+	relay.Run(ctx) // The relay sends messages left unsent by a crash. In a server, run it in a goroutine.
 	return nil
 }
 

@@ -22,7 +22,7 @@ func TestProgramSavesTheInvoiceOnceAndEnqueuesItsJob(t *testing.T) {
 	pool := pgtest.OpenPool(t, pgxpool.New, url)
 	_, err := postgres.Migrate(t.Context(), pool)
 	must(t, err)
-	pgtest.MustExec(t, pool, `CREATE TABLE invoices (id text, recipient text)`) // Only SendTx can stop a second row.
+	pgtest.MustExec(t, pool, `CREATE TABLE invoices (id text, recipient text)`) // Only SendTx prevents duplicates.
 	broker := startSQS(t)
 	queue, err := broker.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: new("invoices")})
 	must(t, err)
@@ -55,7 +55,7 @@ func TestProgramSavesTheInvoiceOnceAndEnqueuesItsJob(t *testing.T) {
 	}
 }
 
-// startSQS starts an emulator, and points the SDK's environment variables to it.
+// startSQS starts an SQS emulator and points the SDK's environment variables at it.
 func startSQS(t *testing.T) *awssqs.Client {
 	t.Helper()
 	server, err := awstest.New().Listen("127.0.0.1:0")

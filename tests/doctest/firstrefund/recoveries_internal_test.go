@@ -32,7 +32,7 @@ func (b simulatedBank) voidAndFind(ctx context.Context, q reconcile.Query) (id s
 	return refunder{b}.find(ctx, q)
 }
 
-// The guide's own test covers Lookup.
+// Lookup is omitted because TestRefundIsPaidOnceAfterAnyCrash covers it.
 func TestRefundIsPaidOnceUnderTheOtherRecoveries(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []fakebank.KeyBehavior{fakebank.HonorsKeys, fakebank.VoidsKeys, fakebank.IgnoresKeys} {

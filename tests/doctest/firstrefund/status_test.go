@@ -1,4 +1,4 @@
-package firstrefund //nolint:testpackage // It runs the unexported worker.
+package firstrefund //nolint:testpackage // The test needs access to the unexported worker.
 
 import (
 	"context"

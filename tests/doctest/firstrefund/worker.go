@@ -1,4 +1,4 @@
-// Package firstrefund is the worker of docs/refunds.md.
+// Package firstrefund is the example worker from docs/refunds.md.
 package firstrefund
 
 import (

@@ -1,4 +1,4 @@
-package firstrefund //nolint:testpackage // Users copy it into their package main.
+package firstrefund //nolint:testpackage // Users copy this test into their own main package.
 
 import (
 	"context"
@@ -9,11 +9,11 @@ import (
 	"github.com/claimonce/claimonce/consumer/consumertest"
 )
 
-// fakeBank pays every request, even a repeated one.
+// fakeBank pays every request, including duplicates.
 type fakeBank struct{ paid []string }
 
 func (b *fakeBank) Refund(ctx context.Context, reference string, _ Refund) (string, error) {
-	if err := ctx.Err(); err != nil { // This check lets EveryCrash crash here too.
+	if err := ctx.Err(); err != nil { // This check lets EveryCrash inject a crash here too.
 		return "", err
 	}
 	b.paid = append(b.paid, reference)
@@ -39,7 +39,7 @@ func TestRefundIsPaidOnceAfterAnyCrash(t *testing.T) {
 	})
 }
 
-// failingBank times out on its first requests and searches, and declines every later request.
+// failingBank times out on a configurable number of initial requests and searches, and declines every later request.
 type failingBank struct {
 	timeouts, failedSearches int
 	entries                  []Entry

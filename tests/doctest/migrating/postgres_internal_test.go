@@ -32,12 +32,12 @@ var (
 	recoveries = []string{"AtMostOnce", "SameKey", "Lookup"}
 )
 
-// A fakeBank serves the worker over HTTP, and the old code through its Charge method.
+// A fakeBank is a payment provider that the worker calls over HTTP and the legacy code calls through Charge.
 type fakeBank struct {
 	honorsKeys   atomic.Bool
-	loseResponse atomic.Bool            // of the next charge
+	loseResponse atomic.Bool            // if set, the response to the next charge is lost
 	errorCode    atomic.Pointer[string] // if set, every request gets a 400 with this code
-	oldErr       error                  // returned to the old code
+	oldErr       error                  // error that Charge returns to the legacy code
 	charges      atomic.Int32
 	keys         sync.Map
 }
@@ -65,7 +65,8 @@ func (b *fakeBank) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, `{"id":"ch_1","status":"succeeded"}`)
 }
 
-// recovery returns the named recovery. The bank honors keys only under SameKey, so that they hide no other repeats.
+// recovery returns the named recovery. The bank honors idempotency keys only under SameKey, because otherwise its
+// deduplication would mask repeated requests.
 func (b *fakeBank) recovery(name string) dedupe.Recovery {
 	switch name {
 	case "SameKey":
@@ -81,7 +82,8 @@ func (b *fakeBank) recovery(name string) dedupe.Recovery {
 	return dedupe.AtMostOnce()
 }
 
-// newDatabase creates the service's tables. The ledger has no unique key, which would hide a second booking.
+// newDatabase creates the service's tables. The ledger deliberately has no unique constraint, because one would mask
+// duplicate entries.
 func newDatabase(t *testing.T) *pgxpool.Pool {
 	t.Helper()
 	db := pgtest.OpenPool(t, pgxpool.New, pgtest.NewSchemaURL(t))
@@ -141,7 +143,7 @@ func (s testService) wantRun(cfg consumer.Config, want consumertest.Status) {
 	}
 }
 
-// effects are all the side effects that the recipes can have.
+// effects summarizes all the side effects that the migration examples can have.
 type effects struct {
 	charges, bookings, debited int
 	row                        string
@@ -437,7 +439,7 @@ func TestWorkerWaitsForTheHTTPRoute(t *testing.T) {
 	pgtest.MustExec(t, s.db, `INSERT INTO payments VALUES ('order-17', 'pending')`)
 	cfg := s.pendingRowConfig()
 	cfg.Observe = func(_ context.Context, e consumer.Event) {
-		if e.Ran && e.Delay >= time.Minute { // The route needs a minute to finish.
+		if e.Ran && e.Delay >= time.Minute { // The HTTP route takes a minute to finish.
 			pgtest.MustExec(t, s.db, `UPDATE payments SET state = 'paid'`)
 		}
 	}

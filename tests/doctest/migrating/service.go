@@ -1,4 +1,4 @@
-// Package migrating is the example service of docs/migrating.md and docs/migrating-pending-rows.md.
+// Package migrating is the example service from docs/migrating.md and docs/migrating-pending-rows.md.
 package migrating
 
 import (
@@ -52,9 +52,9 @@ func commonConfig() consumer.Config {
 	return cfg
 }
 
-// Run replaces the receive loop.
+// Run runs the worker that replaces the service's old receive loop.
 //
-//nolint:contextcheck // Database does not connect.
+//nolint:contextcheck // postgres.Database doesn't connect, so it needs no context.
 func Run(ctx context.Context, cfg consumer.Config) error {
 	records := postgres.Database(os.Getenv("CLAIMONCE_POSTGRES"))
 	go records.RunSweeper(ctx, slog.Default()) // The sweeper deletes expired records.

@@ -20,7 +20,7 @@ func TestIntegrationJobRunsOnceOnAnExistingTable(t *testing.T) {
 	wantJobRunOnce(t, testConfig(dynamoRouter{tablesURL.Host}, queues))
 }
 
-// A dynamoRouter lets one aws.Config reach two servers, because some emulators have only DynamoDB.
+// A dynamoRouter lets one aws.Config reach two servers, because some emulators support only DynamoDB.
 type dynamoRouter struct{ host string }
 
 func (d dynamoRouter) Do(r *http.Request) (*http.Response, error) {

@@ -1,4 +1,4 @@
-// Package ownconfig is the worker of docs/deploying.md, which uses an existing aws.Config and an existing table.
+// Package ownconfig is the example worker from docs/deploying.md that reuses an existing aws.Config and table.
 package ownconfig
 
 import (

@@ -41,7 +41,8 @@ func testConfig(client aws.HTTPClient, endpoint string) aws.Config {
 	}
 }
 
-// wantJobRunOnce sends one job twice, to a worker whose table has the keys PK and SK, no index, and foreign items.
+// wantJobRunOnce sends the same job twice and checks that it runs once. The worker's table is keyed by PK and SK, has
+// no index, and already contains another application's items.
 func wantJobRunOnce(t *testing.T, cfg aws.Config) {
 	t.Helper()
 	name, queues := "app-"+rand.Text(), awssqs.NewFromConfig(cfg)
@@ -78,7 +79,7 @@ func wantJobRunOnce(t *testing.T, cfg aws.Config) {
 	}
 }
 
-// sendAndDrain sends the job, and waits until the queue is empty. It returns false if ctx ends first.
+// sendAndDrain sends the job and waits until the queue is empty. It returns false if ctx is done first.
 func sendAndDrain(ctx context.Context, t *testing.T, queues *awssqs.Client, queueURL string) bool {
 	t.Helper()
 	key := types.MessageAttributeValue{DataType: aws.String("String"), StringValue: aws.String("invoice-17")}

@@ -1,4 +1,4 @@
-// Package broker stands for the client library of a message broker. It keeps its queues in memory.
+// Package broker stands in for the client library of a message broker. It keeps its queues in memory.
 package broker
 
 import (
@@ -14,7 +14,7 @@ import (
 // Retention is how long a queue keeps a message.
 const Retention = 7 * 24 * time.Hour
 
-// The broker's errors.
+// Errors returned by the broker.
 var (
 	ErrNoQueue = errors.New("no such queue")
 	ErrExpired = errors.New("the receipt has expired")
@@ -23,14 +23,14 @@ var (
 // A Message is one delivery of a message.
 type Message struct {
 	ID         string
-	Receipt    string // names this delivery
+	Receipt    string // identifies this delivery
 	Headers    map[string]string
 	Body       []byte
 	SentAt     time.Time
 	Deliveries int
 }
 
-// A Client is safe for concurrent use.
+// A Client provides access to the broker's queues. It is safe for concurrent use.
 type Client struct {
 	mu      sync.Mutex
 	queues  map[string][]*storedMessage
@@ -43,7 +43,7 @@ type storedMessage struct {
 	visibleAt time.Time
 }
 
-// New returns a broker with these empty queues.
+// New returns a client for a new broker with the named queues, all empty.
 func New(queues ...string) *Client {
 	c := &Client{queues: map[string][]*storedMessage{}, changed: make(chan struct{})}
 	for _, name := range queues {
@@ -52,7 +52,7 @@ func New(queues ...string) *Client {
 	return c
 }
 
-// Publish returns the new message's id once the message is durable.
+// Publish adds a message to a queue and returns its id once the message is durable.
 func (c *Client) Publish(_ context.Context, queue string, headers map[string]string, body []byte) (string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -65,7 +65,7 @@ func (c *Client) Publish(_ context.Context, queue string, headers map[string]str
 	return m.ID, nil
 }
 
-// Pull waits for up to limit messages, and hides them from other callers for a while.
+// Pull waits until messages are available and returns up to limit of them, hiding them from other callers for hideFor.
 func (c *Client) Pull(ctx context.Context, queue string, limit int, hideFor time.Duration) ([]Message, error) {
 	for ctx.Err() == nil {
 		got, changed, wait := c.takeVisibleMessages(queue, limit, hideFor)
@@ -104,12 +104,12 @@ func (c *Client) takeVisibleMessages(
 	return got, c.changed, Retention
 }
 
-// Touch hides a pulled message for d from now.
+// Touch resets a pulled message's visibility timeout to d.
 func (c *Client) Touch(_ context.Context, queue, receipt string, d time.Duration) error {
 	return c.updateByReceipt(queue, receipt, func(s *storedMessage) { s.visibleAt = time.Now().Add(d) })
 }
 
-// Release gives a pulled message back. It is visible again after d.
+// Release returns a pulled message to its queue, where it becomes visible after d.
 func (c *Client) Release(_ context.Context, queue, receipt string, d time.Duration) error {
 	return c.updateByReceipt(queue, receipt, func(s *storedMessage) {
 		s.visibleAt = time.Now().Add(max(d, 0))
@@ -124,7 +124,7 @@ func (c *Client) Delete(_ context.Context, queue, receipt string) error {
 	})
 }
 
-// Count returns how many messages of a queue are visible, and how many are hidden.
+// Count returns the number of visible and hidden messages in a queue.
 func (c *Client) Count(_ context.Context, queue string) (visible, hidden int64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

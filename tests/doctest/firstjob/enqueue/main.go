@@ -1,4 +1,4 @@
-// Command enqueue is the producer of docs/jobs.md.
+// Command enqueue is the example producer from docs/jobs.md.
 package main
 
 import (

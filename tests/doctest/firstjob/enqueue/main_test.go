@@ -32,7 +32,8 @@ func TestJobThatIsEnqueuedTwiceRunsOnce(t *testing.T) {
 		}
 		return nil
 	}
-	// With a second handler, the duplicate could find the job in progress, and wait for its lease in real time.
+	// Run one handler at a time. Otherwise the duplicate could find the job in progress and wait out its lease in real
+	// time.
 	stack.Run(consumer.Config{
 		Operation: "send-invoice", Handler: consumer.Job(send), Recovery: dedupe.AtLeastOnce(), Workers: 1,
 	})
