@@ -52,7 +52,7 @@ func (r recoveryName) wantOnce(t *testing.T, status consumertest.Status, counts 
 	completed := status == consumertest.Completed && slices.Min(counts) == 1
 	needsOperator := status == consumertest.Unknown && r == underAtMostOnce
 	if slices.Max(counts) > 1 || !completed && !needsOperator {
-		t.Errorf("got %s with the side effect counts %v, want completed with one of each", status, counts)
+		t.Errorf("got %s with side effect counts %v, want completed with one of each", status, counts)
 	}
 }
 

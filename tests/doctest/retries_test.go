@@ -83,7 +83,7 @@ func documentedBackoff(t *testing.T) (ranges []backoffRange) {
 			total += longest
 		}
 		if row[5] != total.String() || shortest != longest/2 {
-			t.Errorf("got the row %s, want the shortest delay %v and the total %v", row[0], longest/2, total)
+			t.Errorf("got row %s, want a minimum delay of %v and a total of %v", row[0], longest/2, total)
 		}
 	}
 	if len(ranges) == 0 {
@@ -159,7 +159,7 @@ func TestWrappedErrorsSkipOrDelayARetry(t *testing.T) {
 	down := &failingMailServer{err: errMailServerDown}
 	runMailJobFor(t, mailJobThatWrapsErrors(down.deliver), 5*time.Minute)
 	if len(down.calls) <= 2 {
-		t.Errorf("in an outage: got %d calls, want more than MaxAttempts", len(down.calls))
+		t.Errorf("during an outage: got %d calls, want more than MaxAttempts", len(down.calls))
 	}
 }
 

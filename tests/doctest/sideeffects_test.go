@@ -68,9 +68,9 @@ func TestReceiptWorkerNeedsItsOwnNameAndRecovery(t *testing.T) {
 		recovery     dedupe.Recovery
 		fewest, most int // expected range of the number of emails sent
 	}{
-		"AtLeastOnce can repeat the email": {"send-receipt", dedupe.AtLeastOnce(), 1, 2},
-		"AtMostOnce never repeats it":      {"send-receipt", dedupe.AtMostOnce(), 0, 1},
-		"a shared name never sends it":     {"refund", dedupe.AtLeastOnce(), 0, 0},
+		"AtLeastOnce can repeat the email":   {"send-receipt", dedupe.AtLeastOnce(), 1, 2},
+		"AtMostOnce never repeats the email": {"send-receipt", dedupe.AtMostOnce(), 0, 1},
+		"a shared name suppresses the email": {"refund", dedupe.AtLeastOnce(), 0, 0},
 	} {
 		var counts []int
 		consumertest.EveryCrash(t, func(_ *testing.T, w *consumertest.Worker) {
@@ -85,7 +85,7 @@ func TestReceiptWorkerNeedsItsOwnNameAndRecovery(t *testing.T) {
 			counts = append(counts, emails)
 		})
 		if slices.Min(counts) != c.fewest || slices.Max(counts) != c.most {
-			t.Errorf("%s: got %v emails, want from %d to %d", name, counts, c.fewest, c.most)
+			t.Errorf("%s: got %v emails, want %d to %d", name, counts, c.fewest, c.most)
 		}
 	}
 }

@@ -71,7 +71,7 @@ func TestHoldIsEitherTransferredOrReleasedAfterEveryCrash(t *testing.T) {
 		ended := end == consumertest.Completed && effects == 1
 		needsOperator := end == consumertest.Unknown && effects == 0
 		if len(p.holds.keys) != 1 || (!ended && !needsOperator) {
-			t.Errorf("got %s with %+v, want one hold that ends once or waits for an operator", end, p)
+			t.Errorf("got %s with %+v, want one hold, either closed exactly once or left for an operator", end, p)
 		}
 	})
 }

@@ -193,7 +193,7 @@ func TestCrashAfterTheLastStepLosesNoOutboxMessage(t *testing.T) {
 		end := w.Run(cfg, consumertest.Message("", `{"order":"ann/17","line":1}`))
 		sent := w.Outcomes[0].Sent
 		if end != consumertest.Completed || len(sent) != 1 || transfers[string(sent[0].Body)] != 1 {
-			t.Errorf("got %s, the transfers %v and %d messages, want one of each", end, transfers, len(sent))
+			t.Errorf("got %s with transfers %v and %d messages, want completed with 1 each", end, transfers, len(sent))
 		}
 	})
 }

@@ -114,7 +114,7 @@ func TestDeclinedSignUpClosesItsAccountOnce(t *testing.T) {
 	accounts := &accountService{closed: keyLog{loses: 1}}
 	end := consumertest.New(t).Run(signUp(accounts, &licenseShop{declines: true}), signUpMessage)
 	if closed := len(accounts.closed.keys); end != consumertest.Completed || closed != 1 {
-		t.Errorf("got %s with %d closed, want completed with 1", end, closed)
+		t.Errorf("got %s with %d accounts closed, want completed with 1", end, closed)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestDeclineAfterNotFoundUndoesNothing(t *testing.T) {
 	accounts := &accountService{}
 	end := consumertest.New(t).Run(signUp(accounts, &licenseShop{timeouts: 1, declines: true}), signUpMessage)
 	if closed := len(accounts.closed.keys); end == consumertest.Completed || closed != 0 {
-		t.Errorf("got %s with %d closed, want no completion and 0", end, closed)
+		t.Errorf("got %s with %d accounts closed, want an incomplete operation with 0", end, closed)
 	}
 }
 
@@ -136,7 +136,7 @@ func TestSagaCompensatesOnceOrWaitsForAnOperatorAfterEveryCrash(t *testing.T) {
 		compensated := end == consumertest.Completed && closed == 1
 		needsOperator := end == consumertest.Unknown && closed == 0 // The crash interrupted the purchase.
 		if opened != 1 || (!compensated && !needsOperator) {
-			t.Errorf("%s with %d accounts opened and %d closed", end, opened, closed)
+			t.Errorf("got %s with %d accounts opened and %d closed", end, opened, closed)
 		}
 	})
 }
@@ -233,7 +233,7 @@ func TestSagaCompensatesOnlyForARealDecline(t *testing.T) {
 				})
 				alwaysUnknown := code == "UNFAMILIAR" && recovery == "AtMostOnce"
 				if completions == 0 && !alwaysUnknown {
-					t.Error("got no completed sign-up, want at least the one without a crash")
+					t.Error("no sign-up completed, want at least the crash-free run to complete")
 				}
 			})
 		}

@@ -183,7 +183,7 @@ func TestRollingDeployThatAddsOrRenamesATypeLosesAndRepeatsNothing(t *testing.T)
 			defer last.Stop()
 			f.wantEachOnce(2 * orders)
 			if f.waits.Load() == 0 {
-				t.Error("no old worker has met a new type")
+				t.Error("the old worker never received a message of a new type")
 			}
 		})
 	}

@@ -131,7 +131,7 @@ func TestRoutesOfTheGuideSurviveEveryCrash(t *testing.T) {
 			consumertest.MessageOfType("mail", "order-17", shopOrder{}),
 		)
 		if end != consumertest.Completed || shop.count("refund") != 1 || shop.count("mail") == 0 {
-			t.Errorf("%s with the effects %v", end, shop.effects)
+			t.Errorf("got %s with effects %v, want completed with one refund and at least one mail", end, shop.effects)
 		}
 	})
 }
@@ -154,6 +154,6 @@ func runTypes(t *testing.T, cfg consumer.Config, types []string) {
 	defer workertest.StartWorker(t, c).Stop()
 	workertest.AdvanceFakeTime(time.Minute)
 	if jobs.Len() > 0 || len(jobs.DeadLetters()) > 0 {
-		t.Errorf("%d messages are left, and %d are dead letters", jobs.Len(), len(jobs.DeadLetters()))
+		t.Errorf("got %d queued messages and %d dead letters, want none", jobs.Len(), len(jobs.DeadLetters()))
 	}
 }

@@ -117,7 +117,7 @@ func TestOnlyJobsWithinTheDrainTimeoutFinish(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			if err := consumer.Run(ctx, cfg); err != nil || env.queue.Len() != wantQueued {
-				t.Errorf("job of %v: got %v and %d queued, want nil and %d", duration, err, env.queue.Len(), wantQueued)
+				t.Errorf("%v job: got %v and %d queued, want nil and %d", duration, err, env.queue.Len(), wantQueued)
 			}
 		})
 	}

@@ -146,7 +146,7 @@ func (c *cloud) makeTable() {
 	c.t.Helper()
 	rep, err := dynamo.Setup(c.t.Context(), c.dynamo, table)
 	if err != nil || len(rep.Problems) > 0 {
-		c.t.Fatalf("the table cannot be made: %v %q", err, rep.Problems)
+		c.t.Fatalf("failed to create the table: %v %q", err, rep.Problems)
 	}
 }
 
@@ -237,10 +237,10 @@ func (c *cloud) wantState(key dedupe.Key, want store.State) store.Record {
 func (c *cloud) wantEmpty() {
 	c.t.Helper()
 	if got := c.left(); len(got) != 0 {
-		c.t.Errorf("%d messages are left in the queue, the first %+v", len(got), got[0])
+		c.t.Errorf("got %d messages left in the queue, want none; first: %+v", len(got), got[0])
 	}
 	if got := c.deadLetters(); len(got) != 0 {
-		c.t.Errorf("%d dead letters, the first %+v", len(got), got[0])
+		c.t.Errorf("got %d dead letters, want none; first: %+v", len(got), got[0])
 	}
 }
 
@@ -252,7 +252,7 @@ func (c *cloud) wantDead(reason, body string) awstest.Message {
 			return m
 		}
 	}
-	c.t.Errorf("no dead letter with the reason %q and the body %s among %+v", reason, body, c.deadLetters())
+	c.t.Errorf("no dead letter with reason %q and body %s among %+v", reason, body, c.deadLetters())
 	return awstest.Message{}
 }
 

@@ -101,7 +101,7 @@ func TestCrashPointsInTheCloud(t *testing.T) {
 				c.check(t, h, told)
 				c.all(func(id string, _, known bool) {
 					if got := c.bank.lookupCount(id); known && got != lookups[id] {
-						t.Errorf("%s: asked %d times, then %d", id, lookups[id], got)
+						t.Errorf("%s: lookup count changed from %d to %d after resolution", id, lookups[id], got)
 					}
 				})
 
@@ -144,10 +144,10 @@ func (c *crashes) check(t *testing.T, h *harness, told *resolutions) {
 			t.Errorf("%s: resolved %d times, want %d", id, got, resolved)
 		}
 		if known && c.bank.lookupCount(id) != 1 {
-			t.Errorf("%s: asked %d times, want once", id, c.bank.lookupCount(id))
+			t.Errorf("%s: got %d lookups, want 1", id, c.bank.lookupCount(id))
 		}
 		if want := `"found"`; known && paid && (rec.Result == nil || string(rec.Result.Body) != want) {
-			t.Errorf("%s: the result is %+v, want the bank's", id, rec.Result)
+			t.Errorf("%s: got result %+v, want the result of the lookup", id, rec.Result)
 		}
 	})
 }

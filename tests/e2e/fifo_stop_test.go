@@ -47,7 +47,7 @@ func TestFIFOPollReturnsAfterTheStop(t *testing.T) {
 		other := h.StartWorker()
 		elapse(3 * time.Second)
 		if got := workertest.FilterByPrefix(h.IDsInRunOrder(), "a"); !slices.Equal(got, want) {
-			t.Errorf("%v after the stop another worker has run %q, want all in order", time.Since(stopped), got)
+			t.Errorf("%v after shutdown, another worker had run %q, want a0 to a4 in order", time.Since(stopped), got)
 		}
 		other.Stop()
 		h.cloud.wantEmpty()
@@ -83,14 +83,14 @@ func TestFIFOStopWithoutTimeToFinish(t *testing.T) {
 				w := h.StartWorker()
 				elapse(time.Second)
 				if took := w.Stop(); took > 2*time.Second {
-					t.Errorf("the stop took %v, want the grace of a second", took)
+					t.Errorf("shutdown took %v, want about the 1s drain timeout", took)
 				}
 				if !errors.Is(cause, dedupe.ErrDraining) {
-					t.Errorf("the handler's context ended with %v, want ErrDraining", cause)
+					t.Errorf("the handler's context was canceled with %v, want ErrDraining", cause)
 				}
 				h.cloud.wantState(keyOf("a1"), c.state)
 				if n := w.Health().BlockedGroups; c.mode != store.NoRerun && n != 0 {
-					t.Errorf("%d groups blocked by a stop", n)
+					t.Errorf("got %d blocked groups after shutdown, want 0", n)
 				}
 				other := h.StartWorker()
 				elapse(10 * time.Second)
@@ -123,7 +123,7 @@ func TestFIFOUnknownGroups(t *testing.T) {
 				elapse(5 * time.Minute)
 				for _, id := range []string{"a1", "b1"} {
 					if rec := r.cloud.wantState(keyOf(id), store.StateUnknown); rec.Attention.At.IsZero() {
-						t.Errorf("record %s is on nobody's list", id)
+						t.Errorf("record %s is not marked as needing attention", id)
 					}
 				}
 				h, deadLetters := w.Health(), len(r.cloud.deadLetters())
@@ -136,12 +136,12 @@ func TestFIFOUnknownGroups(t *testing.T) {
 					return
 				}
 				if r.RunCount("a2") != 1 || r.RunCount("b2") != 1 || deadLetters != 2 || h.BlockedGroups != 0 {
-					t.Errorf("ran %q, %d dead letters, %d groups blocked; want both groups to go on",
+					t.Errorf("ran %q, %d dead letters, %d groups blocked; want both groups to continue",
 						r.IDsInRunOrder(), deadLetters, h.BlockedGroups)
 				}
 				m := r.cloud.wantDead(deadletter.OutcomeUnknown, `{"amount":1}`)
 				if m.Attributes["Claimonce-Identity"] == "" {
-					t.Errorf("dead letter %+v, want its key named", m)
+					t.Errorf("got dead letter %+v, want a Claimonce-Identity attribute", m)
 				}
 			})
 		})

@@ -99,22 +99,22 @@ func TestFIFODeleteByAnExpiredHandle(t *testing.T) {
 		r.cloud.wantState(keyOf("a1"), store.StateCompleted)
 		ran := slices.IndexFunc(r.EventsFor(ids[0]), func(e consumer.Event) bool { return e.Ran })
 		if e := r.EventsFor(ids[0])[ran]; e.Disposition != queue.Acked || !errors.Is(e.Err, queue.ErrNotHeld) {
-			t.Errorf("got %+v, want an ack that failed since the message was no longer held", e)
+			t.Errorf("got %+v, want an ack that failed because the message was no longer held", e)
 		}
 		remove()
 		elapse(2 * time.Minute)
 		if h := w.Health(); h.SettleFailures == 0 {
-			t.Errorf("health %+v, want the failed ack counted", h)
+			t.Errorf("got health %+v, want the failed ack counted", h)
 		}
 		w.Stop()
 		for i, id := range []string{"a1", "a2"} {
 			r.WantRuns(id, 1)
 			if rec := r.cloud.wantState(keyOf(id), store.StateCompleted); rec.Retry.Attempt != 1 {
-				t.Errorf("%d attempts of %s are counted, want 1", rec.Retry.Attempt, id)
+				t.Errorf("got %d attempts for %s, want 1", rec.Retry.Attempt, id)
 			}
 			es := r.EventsFor(ids[i])
 			if e := es[len(es)-1]; i == 0 && !e.Skipped {
-				t.Errorf("got %+v at last, want a replay", e)
+				t.Errorf("got last event %+v, want a skipped duplicate", e)
 			}
 		}
 		r.cloud.wantEmpty()
@@ -141,13 +141,13 @@ func TestFIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 				elapse(6 * time.Minute)
 				again := h.cloud.deduplicated(second.group, "k", second.id)
 				if again == first {
-					t.Fatal("the queue took the second message for the first: this test is of nothing")
+					t.Fatal("SQS deduplicated the second message, so this test would prove nothing")
 				}
 				elapse(30 * time.Second)
 				h.cloud.wantState(keyOf("k"), store.StateInProgress)
 				for _, e := range h.EventsFor(again) {
 					if e.Disposition != queue.Nacked || e.Outcome != outcome.InProgress {
-						t.Errorf("got %+v while the first runs, want it in progress", e)
+						t.Errorf("got %+v while the original was running, want an in-progress nack", e)
 					}
 				}
 				elapse(20 * time.Minute)
@@ -157,10 +157,10 @@ func TestFIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 				h.WantRuns("k", 1)
 				es := h.EventsFor(again)
 				if e := es[len(es)-1]; e.Disposition != queue.Acked || !e.Skipped {
-					t.Errorf("got %+v of the second message at last, want a replay", e)
+					t.Errorf("second message: got last event %+v, want a skipped duplicate", e)
 				}
 				if rec := h.cloud.record(keyOf("k")); rec.Retry.Attempt != 1 {
-					t.Errorf("%d attempts, want 1", rec.Retry.Attempt)
+					t.Errorf("got %d attempts, want 1", rec.Retry.Attempt)
 				}
 				h.cloud.wantEmpty()
 			})
@@ -189,29 +189,29 @@ func TestFIFOPoisonStopsItsGroupForABoundedTime(t *testing.T) {
 		w := r.StartWorker()
 		elapse(5 * time.Second)
 		if got := workertest.FilterByPrefix(r.IDsInRunOrder(), "b"); !slices.Equal(got, []string{"b1", "b2"}) {
-			t.Errorf("the other group ran %q at first, want both", got)
+			t.Errorf("the other group initially ran %q, want b1 and b2", got)
 		}
 		if h := w.Health(); h.BlockedGroups != 1 || h.BlockedSince.Sub(began) > time.Second {
 			t.Errorf("%d groups blocked since %v, want one since %v", h.BlockedGroups, h.BlockedSince, began)
 		}
 		elapse(55 * time.Second)
 		if h := w.Health(); h.BlockedGroups != 0 || !h.BlockedSince.IsZero() {
-			t.Errorf("%d groups blocked since %v after the head is a dead letter", h.BlockedGroups, h.BlockedSince)
+			t.Errorf("after dead-lettering a1: got %d groups blocked since %v, want 0", h.BlockedGroups, h.BlockedSince)
 		}
 		w.Stop()
 		if got := workertest.FilterByPrefix(r.IDsInRunOrder(), "a"); !slices.Equal(got,
 			[]string{"a1", "a1", "a1", "a2"}) {
-			t.Errorf("the group ran %q, want three attempts, then the next", got)
+			t.Errorf("the group ran %q, want three attempts of a1 followed by a2", got)
 		}
 		if stall := failed.Sub(began); stall > 45*time.Second {
-			t.Errorf("the group stood for %v, want two back-offs of 20 s", stall)
+			t.Errorf("the group was blocked for %v, want two 20s backoffs", stall)
 		}
 		m := r.cloud.wantDead(deadletter.Exhausted, `{"amount":1}`)
 		if m.Group != "A" {
 			t.Errorf("the dead letter is in group %q, want A", m.Group)
 		}
 		if left := r.cloud.left(); len(left) != 0 {
-			t.Errorf("left %+v", left)
+			t.Errorf("messages left in the queue: %+v", left)
 		}
 	})
 }
@@ -235,27 +235,27 @@ func TestFIFOBatchStopsTheFailedGroupOnly(t *testing.T) {
 		elapse(2 * time.Second)
 		if got := h.IDsInRunOrder(); len(got) != 3 || !slices.Contains(got, "a") ||
 			!slices.Contains(got, "d") || !slices.Contains(got, "e") {
-			t.Errorf("ran %q at first, want a, d and e", got)
+			t.Errorf("initially ran %q, want a, d and e", got)
 		}
 		head := h.cloud.left()[0].VisibleAt
 		for _, m := range h.cloud.left() {
 			if m.VisibleAt.Before(head) || m.ReceiveCount != 1 {
-				t.Errorf("%+v, want it back once and not visible before the head (%v)", m, head)
+				t.Errorf("got %+v, want it received once and not visible before the first message (%v)", m, head)
 			}
 		}
 		elapse(time.Minute)
 		w.Stop()
 		got := slices.DeleteFunc(h.IDsInRunOrder(), func(id string) bool { return id == "d" || id == "e" })
 		if !slices.Equal(got, []string{"a", "a", "b", "c"}) {
-			t.Errorf("the group ran %q, want a again, then b and c", got)
+			t.Errorf("the group ran %q, want a twice, then b and c", got)
 		}
 		for i, id := range []string{"a", "b", "c"} {
 			rec := h.cloud.wantState(keyOf(id), store.StateCompleted)
 			if rec.Retry.Attempt != map[bool]int{true: 2, false: 1}[i == 0] {
-				t.Errorf("%d attempts of %s", rec.Retry.Attempt, id)
+				t.Errorf("unexpected attempt count %d for %s", rec.Retry.Attempt, id)
 			}
 			if e := h.FirstEvent(ids[i]); e.Disposition != queue.Nacked {
-				t.Errorf("got %+v of %s, want it requeued first", e, id)
+				t.Errorf("got first event %+v for %s, want a nack", e, id)
 			}
 		}
 		h.cloud.wantEmpty()
@@ -313,12 +313,12 @@ func TestFIFODelayIsTheQueues(t *testing.T) {
 		r.WantRuns("b1", 1)
 		for _, w := range workers {
 			if h := w.Health(); h.InFlight != 0 || h.Running != 0 {
-				t.Errorf("health %+v, want nothing held", h)
+				t.Errorf("got health %+v, want no messages in flight", h)
 			}
 		}
 		for _, m := range r.cloud.left() {
 			if m.ReceiveCount != 1 || m.VisibleAt.Sub(began) < 5*time.Minute {
-				t.Errorf("%+v, want it hidden by the queue for five minutes", m)
+				t.Errorf("got %+v, want it hidden by the queue for five minutes", m)
 			}
 		}
 		elapse(10 * time.Minute)
@@ -420,14 +420,14 @@ func fifoRandomFaults(t *testing.T, h *harness, seed uint64) {
 	}
 	for group, ids := range want {
 		if got := o.effects[group]; !slices.Equal(got, ids) {
-			t.Errorf("group %s took effect as %q, want %q", group, got, ids)
+			t.Errorf("group %s: got side effects %q, want %q", group, got, ids)
 		}
 	}
 	if len(o.beside) > 0 {
-		t.Errorf("%q ran beside another of their group", o.beside)
+		t.Errorf("%q ran concurrently with another message in the same group", o.beside)
 	}
 	if left := h.cloud.left(); len(left) != 0 {
-		t.Errorf("%d messages are left, the first %+v", len(left), left[0])
+		t.Errorf("got %d messages left in the queue, want none; first: %+v", len(left), left[0])
 	}
 	dead := map[string]bool{} // a set, because a message may be dead-lettered more than once
 	for _, m := range h.cloud.deadLetters() {
@@ -435,11 +435,11 @@ func fifoRandomFaults(t *testing.T, h *harness, seed uint64) {
 	}
 	for _, id := range poison {
 		if !dead[id] {
-			t.Errorf("%s is no dead letter", id)
+			t.Errorf("%s was not dead-lettered", id)
 		}
 	}
 	if len(dead) != len(poison) {
-		t.Errorf("dead letters %v, want %v", dead, poison)
+		t.Errorf("got dead letters %v, want %v", dead, poison)
 	}
 }
 

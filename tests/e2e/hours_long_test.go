@@ -43,11 +43,11 @@ func TestHandlerOfThirteenHours(t *testing.T) {
 			case e.Skipped:
 				replayed++
 			case e.Disposition == queue.DeadLettered || e.Disposition == queue.Abandoned:
-				t.Errorf("got %+v", e)
+				t.Errorf("got %+v, want the message neither dead-lettered nor abandoned", e)
 			}
 		}
 		if inProgress == 0 || inProgress > 20 {
-			t.Errorf("got %d deliveries while it ran past the limit, want a few", inProgress)
+			t.Errorf("got %d deliveries while the handler ran past the visibility limit, want 1 to 20", inProgress)
 		}
 		if n := strings.Count(log.String(), "reached the visibility limit"); n != 1 {
 			t.Errorf("got %d warnings in %s, want one", n, log.String())
@@ -86,7 +86,7 @@ func TestDelayIsTheQueuesAndHasAnEnd(t *testing.T) {
 				h.WantRuns("other", 1)
 				elapse(time.Second) // Wait for the batched ack to be sent.
 				if held := one.Health().InFlight + two.Health().InFlight; held != 0 {
-					t.Errorf("%d messages are held while the queue waits, want none", held)
+					t.Errorf("the workers hold %d messages during the retry delay, want none", held)
 				}
 				elapse(want + time.Minute)
 				one.Stop()
@@ -127,7 +127,7 @@ func TestNothingStartsAfterTwelveHoursBehindAHead(t *testing.T) {
 		}
 		for _, e := range h.EventsFor(ids[1]) {
 			if e.Ran && e.Duration > time.Hour {
-				t.Errorf("got %+v, want it run on a delivery that is not over", e)
+				t.Errorf("got %+v, want the handler to run on an unexpired delivery", e)
 			}
 		}
 	})

@@ -97,7 +97,7 @@ func (k *topic) wantCommitted(offset int64) {
 		if c, ok := commits[p]; !ok {
 			k.t.Errorf("got no commit for partition %d, want offset %d", p, offset)
 		} else if c.Offset != offset {
-			k.t.Errorf("%d is committed of partition %d, want %d", c.Offset, p, offset)
+			k.t.Errorf("got committed offset %d for partition %d, want %d", c.Offset, p, offset)
 		}
 	}
 }
@@ -156,7 +156,7 @@ func rebalanceBehindARecord(t *testing.T, prepare func(*topic), wantReplayed int
 			}
 		}
 		if replayed != wantReplayed {
-			t.Errorf("%d were replayed, want %d of the partition that moved", replayed, wantReplayed)
+			t.Errorf("got %d skipped duplicates, want %d from the reassigned partition", replayed, wantReplayed)
 		}
 	})
 }
@@ -188,11 +188,11 @@ func TestForgottenPositionsAndAShortWindow(t *testing.T) {
 			h.WantRuns(young[i], 1)
 			es := h.toldOf(old[i])
 			if e := es[len(es)-1]; e.Reason != deadletter.OlderThanWindow {
-				t.Errorf("%s: got %+v, want it too old", old[i], e)
+				t.Errorf("%s: got %+v, want it rejected as too old", old[i], e)
 			}
 			es = h.toldOf(young[i])
 			if e := es[len(es)-1]; !e.Skipped {
-				t.Errorf("%s: got %+v, want it replayed", young[i], e)
+				t.Errorf("%s: got %+v, want it skipped as a duplicate", young[i], e)
 			}
 		}
 	})
@@ -219,7 +219,7 @@ func TestCrashPointsOverKafka(t *testing.T) {
 		elapse(30 * time.Second)
 		w.Stop()
 		if got := h.IDsInRunOrder(); !slices.Equal(got, []string{"other"}) {
-			t.Errorf("ran %q while the leases ran, want the other key only", got)
+			t.Errorf("ran %q before the leases expired, want only the unrelated key", got)
 		}
 		w = k.start(h)
 		elapse(30 * time.Minute)
@@ -230,10 +230,10 @@ func TestCrashPointsOverKafka(t *testing.T) {
 			h.WantState(id, store.StateCompleted)
 		}
 		if got := h.IDsInRunOrder(); slices.Index(got, "unpaid") > slices.Index(got, "after-unpaid") {
-			t.Errorf("ran %q, want a key's records in order", got)
+			t.Errorf("ran %q, want records with the same Kafka key to run in order", got)
 		}
 		if c := k.GroupInfo("g").Commits["work"][0]; c.Offset != 5 {
-			t.Errorf("%d is committed, want all", c.Offset)
+			t.Errorf("got committed offset %d, want 5", c.Offset)
 		}
 	})
 }
@@ -278,7 +278,7 @@ func TestChangedListOfTopicsOrphansNoRecord(t *testing.T) {
 	}{
 		"a topic is added":    {[]string{"work"}, []string{"work", "another"}, true},
 		"a topic is removed":  {[]string{"work", "another"}, []string{"work"}, true},
-		"another first topic": {[]string{"work"}, []string{"another"}, false},
+		"first topic changes": {[]string{"work"}, []string{"another"}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onTopic(t, func(t *testing.T, h *harness, k *topic) {
@@ -300,10 +300,10 @@ func TestChangedListOfTopicsOrphansNoRecord(t *testing.T) {
 				elapse(15 * time.Minute)
 				w.Stop()
 				if asked := b.lookupCount("paid") > 0; asked != c.resolved {
-					t.Errorf("the bank was asked: got %t, want %t", asked, c.resolved)
+					t.Errorf("payment looked up: got %t, want %t", asked, c.resolved)
 				}
 				if rec, err := records.Load(t.Context(), keyOf("paid")); rec.Partial() != c.resolved {
-					t.Errorf("its step is completed: got %t (%v), want %t", rec.Partial(), err, c.resolved)
+					t.Errorf("step completed: got %t (%v), want %t", rec.Partial(), err, c.resolved)
 				}
 			})
 		})
@@ -358,12 +358,12 @@ func TestMessageSentTwiceToKafkaRunsOnce(t *testing.T) {
 			func(_ context.Context, op *dedupe.Operation, amount string) (string, error) {
 				receipts.Add(1)
 				if op.Key().Tenant != "acme" || amount != "10 EUR" {
-					t.Errorf("got %q for the tenant %q", amount, op.Key().Tenant)
+					t.Errorf("got amount %q for tenant %q, want 10 EUR for acme", amount, op.Key().Tenant)
 				}
 				return "written", nil
 			})
 		if receipts.Load() != 1 || acked != 2 {
-			t.Errorf("got %d receipts of %d messages, want one of 2", receipts.Load(), acked)
+			t.Errorf("got %d receipts and %d acked messages, want 1 and 2", receipts.Load(), acked)
 		}
 	})
 }
@@ -386,7 +386,7 @@ func refundAndTell(t *testing.T, broker *kfake.Cluster, options []kgo.Opt, recor
 				dedupe.OutboxMessage{To: "receipts", Body: []byte(`"` + amount + `"`)})
 		})
 	if n := produced.Hits(); refunds.Load() != 1 || n != 2 || queue.Len() != 0 {
-		t.Errorf("got %d refunds, their message sent %d times, %d left in the queue; want 1, 2 and 0",
+		t.Errorf("got %d refunds, %d produce requests and %d queued messages, want 1, 2 and 0",
 			refunds.Load(), n, queue.Len())
 	}
 }

@@ -25,12 +25,12 @@ type waking struct {
 
 func wakings() map[string]waking {
 	return map[string]waking{
-		"returns its result": {},
-		"not committed":      {err: dedupe.NotCommitted(errPlain)},
-		"permanent":          {err: dedupe.Permanent(errPlain)},
-		"unknown":            {err: dedupe.Unknown(errPlain)},
-		"a plain error":      {err: errPlain},
-		"begins once more":   {another: true},
+		"returns its result":  {},
+		"not committed":       {err: dedupe.NotCommitted(errPlain)},
+		"permanent":           {err: dedupe.Permanent(errPlain)},
+		"unknown":             {err: dedupe.Unknown(errPlain)},
+		"a plain error":       {err: errPlain},
+		"starts another step": {another: true},
 	}
 }
 
@@ -64,7 +64,7 @@ func (s *stalled) handle(h *harness) func(context.Context, *dedupe.Operation, or
 			_, late := dedupe.Step(context.WithoutCancel(ctx), op, "another",
 				func(context.Context, string) (string, error) { return "late", nil })
 			if !errors.Is(late, dedupe.ErrLeaseLost) {
-				h.T.Errorf("a late step: %v, want it rejected", late)
+				h.T.Errorf("step started after the lease was lost: got %v, want ErrLeaseLost", late)
 			}
 		}
 		return "RA", err
@@ -79,11 +79,11 @@ func (h *harness) wantLost(id string) {
 			continue
 		}
 		if lost++; e.Disposition != queue.Abandoned {
-			h.T.Errorf("got %+v, want it left alone", e)
+			h.T.Errorf("got %+v, want the message abandoned", e)
 		}
 	}
 	if lost != 1 {
-		h.T.Errorf("got %+v, want A to say once that its lease was lost", h.EventsFor(id))
+		h.T.Errorf("got %+v, want worker A to report a lost lease exactly once", h.EventsFor(id))
 	}
 }
 
@@ -110,7 +110,7 @@ func TestStalledWorkerWakesAfterAReconciliation(t *testing.T) {
 				b.Stop()
 				rec := h.cloud.wantState(keyOf("k"), store.StateCompleted)
 				if rec.Revision != before.Revision || rec.Result == nil || string(rec.Result.Body) != `"RB"` {
-					t.Errorf("record %+v, want it as B left it", rec)
+					t.Errorf("got record %+v, want it unchanged since worker B completed it", rec)
 				}
 				h.wantLost(id)
 				h.WantRuns("k", 2)
@@ -151,20 +151,20 @@ func TestStalledAttemptOfTheSameWorker(t *testing.T) {
 				after := h.cloud.wantState(keyOf("k"), store.StateInProgress)
 				if after.Lease.Owner != before.Lease.Owner || after.Retry.Attempt != 2 ||
 					after.Lease.Fence != before.Lease.Fence || after.Lease.LockedUntil.Before(time.Now()) {
-					t.Errorf("record %+v, want the second attempt's with its lease running", after)
+					t.Errorf("got record %+v, want the second attempt to still hold a valid lease", after)
 				}
 				elapse(20 * time.Minute)
 				first.Stop()
 				second.Stop()
 				rec := h.cloud.wantState(keyOf("k"), store.StateCompleted)
 				if rec.Result == nil || string(rec.Result.Body) != `"RB"` {
-					t.Errorf("the result is %+v, want the second attempt's", rec.Result)
+					t.Errorf("got result %+v, want the second attempt's result", rec.Result)
 				}
 				h.wantLost(id)
 				h.WantRuns("k", 2)
 				s.bank.wantEffects(t, "k", 1)
 				if n := s.bank.lookupCount("k"); n != 1 {
-					t.Errorf("%d lookups, want the one before the second attempt", n)
+					t.Errorf("got %d lookups, want only the one before the second attempt", n)
 				}
 				h.cloud.wantEmpty()
 			})
@@ -199,7 +199,7 @@ func TestHealthyLongJobInTheCloud(t *testing.T) {
 				h.Config.Reconciler.ScanInterval = 15 * time.Second
 				h.Config.Reconciler.Observe = func(_ context.Context, e reconcile.Event) {
 					if e.Kind != reconcile.KindError { // Errors are expected while disconnected.
-						t.Errorf("the reconciler did %+v", e)
+						t.Errorf("unexpected reconciler event %+v", e)
 					}
 				}
 				h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -235,12 +235,12 @@ func TestHealthyLongJobInTheCloud(t *testing.T) {
 					b.wantEffects(t, id, 1)
 					rec := h.cloud.wantState(keyOf(id), store.StateCompleted)
 					if rec.Retry.Attempt != 1 || rec.Downstream.VoidGeneration != 0 {
-						t.Errorf("%s: attempt %d, generation %d, want it untouched",
+						t.Errorf("%s: got attempt %d and void generation %d, want 1 and 0",
 							id, rec.Retry.Attempt, rec.Downstream.VoidGeneration)
 					}
 					for _, e := range h.toldOf(id) {
 						if e.Disposition == queue.Abandoned || e.Outcome == outcome.Unknown {
-							t.Errorf("got %+v, want its worker to keep it", e)
+							t.Errorf("got %+v, want the original worker to keep the operation", e)
 						}
 					}
 				}

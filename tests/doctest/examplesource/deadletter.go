@@ -68,7 +68,7 @@ func readDeadLetter(m *queue.Message) {
 	sent, err := time.Parse(time.RFC3339, text)
 	switch {
 	case err != nil || sent.IsZero():
-		m.DecodeErr = errors.New("its header " + deadletter.AttributeSentAt + " is not a time")
+		m.DecodeErr = errors.New("header " + deadletter.AttributeSentAt + " is not a valid timestamp")
 	case sent.Before(m.SentAt): // Anyone can set this header, so never let it make a message look newer.
 		m.SentAt = sent
 	}

@@ -21,7 +21,7 @@ func (Sender) Describe() store.SenderCapabilities { return store.SenderCapabilit
 func (Sender) Validate(d store.OutboxBatch) error {
 	for _, o := range d.Messages {
 		if o.Group != "" {
-			return fmt.Errorf("examplesource: %w: the broker keeps no order; leave Group empty", queue.ErrMisconfigured)
+			return fmt.Errorf("examplesource: %w: ordering is unsupported; leave Group empty", queue.ErrMisconfigured)
 		}
 	}
 	return nil

@@ -64,7 +64,7 @@ func (s *Source) Describe() queue.Capabilities {
 
 func (s *Source) check(ctx context.Context) error {
 	_, _, err := s.cfg.Client.Count(ctx, s.cfg.Queue)
-	return explain("look for "+s.cfg.Queue, err)
+	return explain("check queue "+s.cfg.Queue, err)
 }
 
 // Receive implements [queue.Source].
@@ -145,7 +145,7 @@ func (s *Source) ack(ctx context.Context, d *delivery) error {
 func (s *Source) deliveryOf(m *queue.Message) (*delivery, error) {
 	d, ok := m.Receipt.(*delivery)
 	if !ok || d.source != s {
-		return nil, errors.New("examplesource: the message comes from another source")
+		return nil, errors.New("examplesource: the message was received from a different source")
 	}
 	return d, nil
 }

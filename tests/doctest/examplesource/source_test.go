@@ -144,7 +144,7 @@ func (s *shop) redrive() {
 	batch, err := tool.ReceiveDeadLetters(ctx, triage.Redriver(*redriver), triage.DeadLetterFilter{Routing: routing})
 	s.need(err)
 	if len(batch.DeadLetters) != 1 || batch.DeadLetters[0].Record.Key.ID != "r-1" {
-		s.t.Fatalf("got the dead letters %+v, want one with the record of r-1", batch.DeadLetters)
+		s.t.Fatalf("got dead letters %+v, want exactly one, for record r-1", batch.DeadLetters)
 	}
 	s.need(batch.RedriveOne(ctx, batch.DeadLetters[0], triage.Actor{Name: "ann", Reason: "fixed"},
 		triage.RedriveOptions{}))
@@ -196,7 +196,7 @@ func TestCopyWithoutItsFirstTimePaysTwice(t *testing.T) {
 			s.need(err)
 			s.work()
 			if s.paid != want {
-				t.Errorf("with the first time %t: got %d payments, want %d", keepsTime, s.paid, want)
+				t.Errorf("keepsTime=%t: got %d payments, want %d", keepsTime, s.paid, want)
 			}
 		})
 	}

@@ -39,11 +39,11 @@ func TestProgramSavesTheInvoiceOnceAndEnqueuesItsJob(t *testing.T) {
 	must(t, <-done)
 	must(t, err)
 	if len(got.Messages) != 1 || *got.Messages[0].Body != `{"to":"bob@example.com"}` {
-		t.Fatalf("got the messages %+v, want Bob's invoice", got.Messages)
+		t.Fatalf("got messages %+v, want Bob's invoice", got.Messages)
 	}
 	for name, want := range map[string]string{"Idempotency-Key": "invoice-18", "Operation-Name": "send-invoice"} {
 		if value := got.Messages[0].MessageAttributes[name].StringValue; value == nil || *value != want {
-			t.Errorf("the attribute %s is not %q", name, want)
+			t.Errorf("attribute %s is not %q", name, want)
 		}
 	}
 

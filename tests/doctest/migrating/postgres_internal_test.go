@@ -101,7 +101,7 @@ func statementOfGuide(t *testing.T, prefix string) string {
 	guide, err := os.ReadFile("../../../docs/migrating-pending-rows.md")
 	statement := regexp.MustCompile(prefix + `[^;]+;`).Find(guide)
 	if statement == nil {
-		t.Fatalf("the guide has no %s: %v", prefix, err)
+		t.Fatalf("no %s statement found in the guide: %v", prefix, err)
 	}
 	return string(statement)
 }
