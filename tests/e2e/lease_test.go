@@ -20,7 +20,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A handler runs for 30 s with a lease of 10 s. The trouble starts at 11 s.
+// The handler runs for 30 s with a 10 s lease. After 11 s, either the store goes down or another worker takes over the
+// record.
 func TestHandlerLearnsWhyItsLeaseEnded(t *testing.T) {
 	outage := func(d time.Duration) func(*harness) {
 		return func(h *harness) {
@@ -61,7 +62,7 @@ func TestHandlerLearnsWhyItsLeaseEnded(t *testing.T) {
 	}
 }
 
-// Somebody takes the record for a stuck lock and deletes it.
+// Someone mistakes the record for a stuck lock and deletes it while the handler is running.
 func TestRecordDeletedWhileItRuns(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Recovery = dedupe.AtMostOnce()
@@ -83,7 +84,8 @@ func TestRecordDeletedWhileItRuns(t *testing.T) {
 	})
 }
 
-// The worker dies between the dead letter and the delete.
+// The worker crashes after sending the dead letter but before deleting the original message. The redelivery must not
+// reset the attempt count, but a newly sent copy does.
 func TestOnlyARedriveStartsAnew(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Dedupe.MaxAttempts = 2

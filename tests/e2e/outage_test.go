@@ -19,7 +19,7 @@ func TestOutageKeepsFIFOGroupsInOrder(t *testing.T) {
 	basetest.SkipIfShort(t)
 	inCloud(t, func(t *testing.T, h *harness) {
 		o := h.StartProviderOutage(time.Hour)
-		h.cloud.useFIFO("300", 1) // One nack would make a dead letter.
+		h.cloud.useFIFO("300", 1) // A single nack would dead-letter the message.
 		for g := range strings.SplitSeq("abcdefghijkl", "") {
 			h.cloud.toGroup(g, g+"1", g+"2", g+"3")
 		}
@@ -46,7 +46,8 @@ func TestOutageOnKafkaSurvivesARebalance(t *testing.T) {
 	})
 }
 
-// A stopping process still has a poll under way, which requeues what it gets.
+// A worker that is shutting down still has a poll in flight, and requeues any message that the poll returns. The
+// message must not use up its receives by passing from one such worker to the next.
 func TestMessageDoesNotBounceBetweenLastPolls(t *testing.T) {
 	inCloud(t, func(_ *testing.T, h *harness) {
 		h.cloud.maxReceives(5)
@@ -64,7 +65,7 @@ func TestMessageDoesNotBounceBetweenLastPolls(t *testing.T) {
 	})
 }
 
-// Each process passes its parked messages on to the next one that stops.
+// At shutdown, each worker requeues its parked messages. The next worker receives them and then shuts down too.
 func TestRollingRestartInAnOutageMakesNoDeadLetter(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for maxReceives, restarts := range map[int]int{2: 1, 5: 8} {
@@ -81,9 +82,9 @@ func TestRollingRestartInAnOutageMakesNoDeadLetter(t *testing.T) {
 	}
 }
 
-// The provider is unavailable for one message for a while, and serves all others. A queue with receives to spare must
-// neither hide that message for long after a short outage, nor use up its attempts in three hours.
-// Crashes have raised its count.
+// The provider is temporarily unavailable for a single message, whose receive count is already high because of earlier
+// crashes. As long as the queue allows plenty of receives, the message must neither stay hidden long after a short
+// outage nor run out of attempts during a three-hour one.
 func TestMessageThatIsUnavailableAloneReturnsInTime(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for outage, grace := range map[time.Duration]time.Duration{
@@ -147,7 +148,8 @@ func TestCompareIsRetriedAfterItsOwnDelay(t *testing.T) {
 	})
 }
 
-// While retries fail, a worker sets redelivered messages aside. These are the long jobs of a process that has died.
+// A worker parks redelivered messages while its retries are failing. Here the last failure is minutes old and the
+// redeliveries are long jobs abandoned by another process, so the worker must take only as many as it can run.
 func TestOldFailureDoesNotMakeAWorkerHoardRedeliveries(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.maxReceives(5)

@@ -17,12 +17,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// outcome is one way in which a call of the bank can end for the handler that made it.
+// An outcomeCase describes one way in which the handler's call to the bank can fail.
 type outcomeCase struct {
 	err    error
-	paid   bool        // what really happened
-	before store.State // what a redelivery finds, before anybody was asked
-	runs   int         // by then
+	paid   bool        // whether the bank actually made the payment
+	before store.State // record state before the first lookup
+	runs   int         // number of handler runs before the first lookup
 }
 
 func dial(err error) error {
@@ -61,7 +61,8 @@ func outcomes() map[string]outcomeCase {
 	}
 }
 
-// On SQS and DynamoDB: if an error leaves the outcome open, the bank is asked. Each due payment is made once.
+// When an error leaves the outcome unknown, the reconciler looks the payment up at the bank. Every payment that does
+// not fail permanently is made exactly once. The test runs on SQS and DynamoDB.
 // Reported elsewhere: a timeout was recorded as a failure, and the retry paid twice.
 // https://github.com/aws-samples/sample-agentcore-cloudfront-x402-payments/issues/40
 func TestWhatErrorsProveInTheCloud(t *testing.T) {
@@ -85,7 +86,7 @@ func TestWhatErrorsProveInTheCloud(t *testing.T) {
 		w := h.StartWorker()
 		elapse(time.Minute)
 		for id := range all {
-			h.cloud.keyed(id, `{"amount":1}`) // delivered again
+			h.cloud.keyed(id, `{"amount":1}`) // a duplicate
 		}
 		elapse(4 * time.Minute)
 		for id, o := range all {
@@ -104,7 +105,7 @@ func TestWhatErrorsProveInTheCloud(t *testing.T) {
 			}
 			b.wantEffects(t, id, 1)
 			h.cloud.wantState(keyOf(id), store.StateCompleted)
-			h.WantRuns(id, 2) // The second run pays, or goes on after the step that the bank has found.
+			h.WantRuns(id, 2) // The second run either pays or skips the step because the lookup found the payment.
 		}
 		if got := len(h.cloud.left()); got != 0 {
 			t.Errorf("%d messages are left, want none", got)

@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// On queue and table: each is delivered three times. What failed for a moment runs again; what failed
-// permanently is replayed as failed.
+// Each message is sent three times. After a transient failure the handler runs again, whereas a permanent failure is
+// replayed from the record.
 // Reported elsewhere: a transient failure was replayed for a day.
 // https://github.com/C-Address-Onboarding-Bridge/C-Address-Onboarding-Bridge-Backend/issues/380
 func TestTransientAndPermanentInTheCloud(t *testing.T) {
@@ -70,8 +70,8 @@ func TestReplayedFailureSaysSo(t *testing.T) {
 	})
 }
 
-// A plain error after a possible effect follows the mode and keeps the record; only "nothing happened" frees
-// the claim.
+// If the handler returns an unclassified error after a possible side effect, the record is kept and the recovery mode
+// decides whether to retry. Only a NotCommitted error allows a retry regardless of the mode.
 // Reported elsewhere: any error deleted the claim, so half-finished work ran again.
 // https://github.com/pathosDev/actor-ts/issues/984
 func TestPlainErrorAndNotCommitted(t *testing.T) {
@@ -90,7 +90,7 @@ func TestPlainErrorAndNotCommitted(t *testing.T) {
 		t.Run(fmt.Sprint(c.mode, c.state), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				h.Config.Recovery = inMode(c.mode)
-				h.Config.Dedupe.Lease, h.Config.Dedupe.Window = 40*time.Second, 20*24*time.Hour // two settings
+				h.Config.Dedupe.Lease, h.Config.Dedupe.Window = 40*time.Second, 20*24*time.Hour
 				h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 					if h.RunCount("k") == 1 {
 						return chargeEnds(ctx, op, c.err)
@@ -109,8 +109,8 @@ func TestPlainErrorAndNotCommitted(t *testing.T) {
 	}
 }
 
-// On the real queue: the stack is logged without the payload, and the heartbeat of the message that panics
-// stops.
+// When a handler panics, the worker logs the stack trace without the payload and stops extending the visibility timeout
+// of that message.
 // Reported elsewhere: a panic killed the worker, or recurred forever. https://github.com/writer/cerebro/issues/362
 func TestCloudPanic(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {

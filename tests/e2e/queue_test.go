@@ -23,7 +23,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The message comes back while its handler runs, since its visibility is not kept.
+// The visibility timeout cannot be extended, so the message is redelivered while its handler is still running.
 // Reported elsewhere: a handler outlived the visibility timeout, and a second one started.
 // https://github.com/JasperFx/wolverine/issues/4019
 func TestRedeliveryWhileTheHandlerRuns(t *testing.T) {
@@ -36,7 +36,7 @@ func TestRedeliveryWhileTheHandlerRuns(t *testing.T) {
 			defer overlaps.Add(-1)
 			return "done", wait(context.WithoutCancel(ctx), 50*time.Second)
 		}
-		// Every extension is rejected, so that the visibility of 30 s ends; nacks go through.
+		// Reject every extension so that the 30 s visibility timeout expires. Nacks still succeed.
 		reject := awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusInternalServerError, "InternalError")
 		reject.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), `"VisibilityTimeout":30`) }
 		h.cloud.server.Inject(reject)
@@ -56,8 +56,9 @@ func TestRedeliveryWhileTheHandlerRuns(t *testing.T) {
 	})
 }
 
-// A record in progress of a worker that died: while its lease runs the message is put back; then it is run
-// again, or its outcome is unknown. It is never deleted while its operation is unfinished.
+// A crashed worker leaves its record in progress. The message is requeued until the lease expires. Then, depending on
+// the recovery mode, the operation either runs again or becomes unknown. The message is never deleted while the
+// operation is unfinished.
 // Reported elsewhere: a dead worker's pending record made the next worker delete the message.
 // https://github.com/aws-samples/sample-citadel/pull/106
 func TestPendingRecordOfADeadWorker(t *testing.T) {
@@ -94,7 +95,7 @@ func TestPendingRecordOfADeadWorker(t *testing.T) {
 	}
 }
 
-// die claims an operation and is never heard of again.
+// die simulates a worker that claims an operation and then crashes.
 func die(t *testing.T, h *harness, id string) {
 	t.Helper()
 	client := h.NewConsumer().Dedupe()
@@ -108,7 +109,8 @@ func die(t *testing.T, h *harness, id string) {
 	}
 }
 
-// The delete fails for long: the outcome was recorded before it, so the redelivery is replayed.
+// Deleting the message keeps failing. Because the outcome is recorded before the delete, the redelivery is skipped as a
+// duplicate.
 // Reported elsewhere: success was recorded only after the delete, which failed.
 // https://github.com/suredone/qdone/pull/115
 func TestDeleteFails(t *testing.T) {
@@ -135,7 +137,7 @@ func TestDeleteFails(t *testing.T) {
 	})
 }
 
-// The response to a delete is lost: deleting again does no harm.
+// If the response to a delete is lost, retrying the delete is harmless.
 func TestResponseOfDeleteIsLost(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.server.Inject(awstest.DropResponse("DeleteMessageBatch").Once())
@@ -146,8 +148,8 @@ func TestResponseOfDeleteIsLost(t *testing.T) {
 	})
 }
 
-// One error each on receive, on heartbeat and on claim, with three workers.
-// Reported elsewhere: one rejected credential ended the polling permanently.
+// Three workers keep running after a receive, a visibility extension and a claim each fail once with an expired token.
+// Reported elsewhere: one rejected credential stopped polling permanently.
 // https://github.com/logstash-plugins/logstash-input-sqs/issues/2
 func TestOneErrorOfEachKind(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *harness) {
@@ -180,8 +182,9 @@ func TestOneErrorOfEachKind(t *testing.T) {
 	})
 }
 
-// A message with exactly ten attributes whose handler fails permanently is dead-lettered with its key, under
-// whatever short names key and tenant are; moved back as it is it runs, with all ten.
+// A message that already has the SQS maximum of ten attributes runs out of attempts. Its dead letter must keep the key
+// and tenant as separate attributes, however short their names are. When the dead letter is sent back unchanged, the
+// handler runs and sees all ten original attributes.
 // Reported elsewhere: metadata added an eleventh attribute, which SQS rejected.
 // https://github.com/open-telemetry/opentelemetry-java-instrumentation/issues/13799
 func TestTenAttributesThroughAWorker(t *testing.T) {

@@ -19,7 +19,8 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// A producer has checked that each of these bodies asks for one cent. The rest is its customer's text.
+// These bodies are crafted to look like envelopes. The producer has validated only that each one requests one cent; the
+// remaining fields are controlled by its customer.
 const (
 	posingNotification = `{"cents":1,"Type":"Notification","TopicArn":"x","MessageId":"x",` +
 		`"Message":"{\"id\":\"k\",\"cents\":1000000}"}`
@@ -27,7 +28,7 @@ const (
 	posingTestEvent = `{"cents":1,"Service":"Amazon S3","Event":"s3:TestEvent"}`
 )
 
-// payCents gives the worker a handler that accepts any object, and returns the amounts that it has paid.
+// payCents installs a handler that accepts any JSON object. It returns a pointer to the list of amounts paid.
 func payCents(h *harness) *[]json.Number {
 	var paid []json.Number
 	h.Config.Recovery = dedupe.AtLeastOnce()
@@ -77,7 +78,8 @@ func TestMessageWithItsKeyAttributeIsNeverUnwrapped(t *testing.T) {
 	}
 }
 
-// If honest raw messages ran here, a team would keep sending them, and a body among them could pose as an envelope.
+// Even legitimate raw messages are rejected when they cannot be told apart from envelopes. If they were accepted,
+// producers would keep sending them, and a crafted body could then pose as an envelope.
 func TestRawMessageThatCannotProveItselfIsRejected(t *testing.T) {
 	const honest = `{"id":"k","cents":1}`
 	const noAttribute, noKeyAttribute = "needs the attribute Idempotency-Key", "Key is not a KeyAttribute"
@@ -117,9 +119,10 @@ func TestRawMessageThatCannotProveItselfIsRejected(t *testing.T) {
 	}
 }
 
-// A dead letter and its redrive add attributes, and pack one of the producer's if there are ten.
+// Dead-lettering and redriving add attributes to a message and, if it already has ten, pack one of the producer's
+// attributes into the metadata. Neither may change whether the message is treated as an envelope.
 func TestRedriveChangesNeitherAnEnvelopeNorARawMessage(t *testing.T) {
-	crowded := attributes("K", "k") // It is the smallest, and all have the key's value, so it gets packed.
+	crowded := attributes("K", "k") // All ten attributes hold the key's value, so the smallest, K, gets packed.
 	for i := range 9 {
 		crowded[fmt.Sprint("More-", i)] = stringValue("k")
 	}
@@ -128,7 +131,7 @@ func TestRedriveChangesNeitherAnEnvelopeNorARawMessage(t *testing.T) {
 		attributes map[string]types.MessageAttributeValue
 		want       json.Number
 	}{
-		"envelope":        {consumer.KeyField("/id"), nil, "1000000"}, // This test takes it for a real one.
+		"envelope":        {consumer.KeyField("/id"), nil, "1000000"}, // Here the envelope counts as genuine.
 		"raw":             {consumer.KeyAttribute("K"), attributes("K", "k"), "1"},
 		"raw, key packed": {consumer.KeyAttribute("K"), crowded, "1"},
 	} {
@@ -148,7 +151,7 @@ func TestRedriveChangesNeitherAnEnvelopeNorARawMessage(t *testing.T) {
 				h.cloud.redrive()
 				h.Config.Handler = pay
 				h.RunWorkerFor(time.Minute)
-				if !slices.Equal(*paid, []json.Number{c.want}) { // Another fingerprint would be rejected as key reuse.
+				if !slices.Equal(*paid, []json.Number{c.want}) { // A changed fingerprint would count as key reuse.
 					t.Errorf("paid %v cents, want %v", *paid, c.want)
 				}
 				h.cloud.wantEmpty()

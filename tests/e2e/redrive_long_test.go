@@ -21,7 +21,7 @@ import (
 
 // Dead letters of each kind are redriven after a fix. Failed attempts run again, completed operations are
 // replayed, and unknown ones are reconciled. Nothing is lost or paid twice.
-// Reported elsewhere: a redriven message was taken for a duplicate of its own failure.
+// Reported elsewhere: a redriven message was mistaken for a duplicate of its own failure.
 // https://github.com/reddb-io/reddb/issues/1805
 func TestRedriveWithAReconciler(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {

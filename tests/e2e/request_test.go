@@ -24,7 +24,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A fresh process gets the same key with the same request and with another one, in both orders, in every state.
+// For each record state, a new worker receives two messages with the record's key: a true duplicate and one with a
+// different payload. It must report only the latter as key reuse, whichever arrives first.
 // Reported elsewhere: a reused key got another request's result.
 // https://github.com/aws-powertools/powertools-lambda-typescript/issues/1499
 func TestKeyReusedForAnotherRequest(t *testing.T) {
@@ -45,7 +46,7 @@ func TestKeyReusedForAnotherRequest(t *testing.T) {
 	} {
 		for _, bodies := range [][]string{{same, other}, {other, same}} {
 			if c.state == store.StateRetryable {
-				bodies = []string{other} // the same request may run again
+				bodies = []string{other} // Omit the true duplicate, which would be allowed to run again.
 			}
 			t.Run(fmt.Sprintf("%s, then %s", c.name, bodies[0]), func(t *testing.T) {
 				inCloud(t, func(t *testing.T, h *harness) {
@@ -67,7 +68,7 @@ func TestKeyReusedForAnotherRequest(t *testing.T) {
 						h.RunWorkerFor(5 * time.Second)
 					}
 					before := h.cloud.wantState(keyOf("k"), c.state)
-					w := h.StartWorker() // a process that has seen nothing
+					w := h.StartWorker() // a new worker, with no in-memory state
 					for _, b := range bodies {
 						h.cloud.keyed("k", b)
 						elapse(time.Second)
@@ -89,7 +90,7 @@ func TestKeyReusedForAnotherRequest(t *testing.T) {
 	}
 }
 
-// Fields that change on each retry count as key reuse, unless they are named as volatile.
+// Fields that change on each retry count as key reuse, unless they are declared volatile.
 // Reported elsewhere: a timestamp in the body made each retry a new request.
 // https://github.com/oxen-io/oxen-storage-server/issues/465
 func TestVolatileFields(t *testing.T) {
@@ -138,8 +139,8 @@ func TestExcludingEverythingIsRejected(t *testing.T) {
 	})
 }
 
-// A corrected message under the same key is rejected loudly. Once the old key is terminated, only the
-// correction runs, under a new key.
+// A corrected message that reuses the original key is dead-lettered rather than silently dropped. After an operator
+// terminates the old key and the correction is resent with a new one, only the correction runs.
 // Reported elsewhere: a corrected message with the old key was silently dropped.
 // https://github.com/ChronoAIProject/fkst-packages/issues/383
 func TestCorrectedMessage(t *testing.T) {
@@ -185,7 +186,7 @@ func TestCorrectedMessage(t *testing.T) {
 	}
 }
 
-// Messages without a usable key are no duplicates of each other: each is rejected by itself.
+// Messages without a usable key are not treated as duplicates of each other. Each is dead-lettered separately.
 // Reported elsewhere: messages without a key shared one record, and got the first one's result.
 // https://github.com/aws-powertools/powertools-lambda-typescript/issues/1501
 func TestNoKey(t *testing.T) {
@@ -193,7 +194,7 @@ func TestNoKey(t *testing.T) {
 		for i := range 3 {
 			h.cloud.send(fmt.Sprintf(`{"amount":%d}`, i), nil)
 		}
-		// SQS itself rejects a message attribute with an empty string.
+		// An empty key cannot be tested, because SQS itself rejects empty attribute values.
 		h.cloud.send(`{"amount":10}`, map[string]types.MessageAttributeValue{
 			queue.DefaultKeyAttribute: {DataType: aws.String("Binary"), BinaryValue: []byte("k")},
 		})
@@ -214,7 +215,8 @@ func TestNoKey(t *testing.T) {
 	})
 }
 
-// Blank, padded, quoted and dangerous keys never reach the record of the key that they look like.
+// Keys that are blank, padded or quoted, or that contain unsafe characters, are rejected. They never touch the record
+// of the valid key that they resemble.
 // Reported elsewhere: blank and padded keys were accepted. https://github.com/josipmusa/idempotency4j/issues/20
 func TestMalformedKeys(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
@@ -299,8 +301,8 @@ func TestTenants(t *testing.T) {
 	})
 }
 
-// One event for two consumers, over two queues and one table: each runs it once, and one's failure does not
-// touch the other.
+// The same event goes to two consumers that have separate queues but share a table. Each consumer runs it once, and a
+// failure in one does not affect the other.
 // Reported elsewhere: an event meant for two consumers ran in only one.
 // https://github.com/tiana-code/fincore-engine/pull/203
 func TestOneEventForTwoConsumers(t *testing.T) {
@@ -312,7 +314,7 @@ func TestOneEventForTwoConsumers(t *testing.T) {
 			return "", dedupe.Permanent(errors.New("declined"))
 		}
 		w1, w2 := charge.StartWorker(), email.StartWorker()
-		for range 2 { // and duplicates
+		for range 2 { // The second round sends duplicates.
 			charge.cloud.keyed("k", `{"amount":1}`)
 			email.cloud.keyed("k", `{"amount":1}`)
 			elapse(5 * time.Second)
@@ -327,7 +329,7 @@ func TestOneEventForTwoConsumers(t *testing.T) {
 	})
 }
 
-// An intent that is published again has another message id and the same key.
+// A republished request has a new message ID but the same key, so it is a duplicate.
 // Reported elsewhere: a republished message got a new id and ran again. https://github.com/JasperFx/wolverine/pull/4183
 func TestRepublishedIntent(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {

@@ -26,7 +26,8 @@ import (
 	"github.com/claimonce/claimonce/store/s3blob"
 )
 
-// issuer returns the address of a service for credentials that always responds with a status, or is down if that is 0.
+// issuer returns the URL of a fake credential service that always responds with status. If status is 0, the service
+// refuses connections.
 func issuer(t *testing.T, status int) string {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -66,7 +67,7 @@ func TestOnlyMissingOrRejectedCredentialsEndAStart(t *testing.T) {
 				},
 			} {
 				t.Run(part, func(t *testing.T) {
-					t.Parallel() // The SDK waits between its tries.
+					t.Parallel() // The SDK sleeps between retries.
 					if err := check(t.Context()); errors.Is(err, dedupe.ErrMisconfigured) != c.ends {
 						t.Errorf("got %v; want ErrMisconfigured: %v", err, c.ends)
 					}

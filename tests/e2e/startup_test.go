@@ -33,7 +33,7 @@ func TestOnlyASetupFaultEndsTheStart(t *testing.T) {
 		"AccessDeniedException": queue.ErrMisconfigured, "ValidationException": queue.ErrMisconfigured,
 	} {
 		inCloud(t, func(t *testing.T, h *harness) {
-			for _, call := range []string{"DescribeTable", "GetItem"} { // A role that may not describe tries a read.
+			for _, call := range []string{"DescribeTable", "GetItem"} { // GetItem is the fallback check.
 				h.cloud.server.Inject(awstest.FailBefore(call, http.StatusBadRequest, code).Once())
 			}
 			h.wantStart(t, code, want)
@@ -41,7 +41,7 @@ func TestOnlyASetupFaultEndsTheStart(t *testing.T) {
 	}
 }
 
-// wantStart runs a worker, which must fail with want or else handle a message.
+// wantStart runs a worker and checks that Run returns want. If want is nil, the worker must also handle a message.
 func (h *harness) wantStart(t *testing.T, code string, want error) {
 	t.Helper()
 	once := dynamodb.New(h.cloud.dynamo.Options(), func(o *dynamodb.Options) { o.RetryMaxAttempts = 1 })
@@ -85,7 +85,7 @@ func TestBusyCredentialServiceIsNoMisconfiguration(t *testing.T) {
 	}
 }
 
-// creating reports every table as being created.
+// creating is an HTTP client that rewrites responses so that every table has the status CREATING.
 type creating struct{ base *http.Client }
 
 func (c creating) Do(r *http.Request) (*http.Response, error) {
@@ -140,7 +140,7 @@ func TestWorkerReportsEachProblemOfQueueAndTableOnce(t *testing.T) {
 	}
 }
 
-// pointSDKAt replaces the machine's AWS settings.
+// pointSDKAt overrides the AWS environment variables so that the SDK uses the given endpoint and secret.
 func pointSDKAt(t *testing.T, endpoint, secret string) {
 	t.Helper()
 	basetest.SetIsolatedAWSEnv(t, map[string]string{

@@ -12,9 +12,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Twenty handlers that a shutdown cancels after their effect began, or may have. They are neither failed nor
-// run again blindly: the next worker's reconciler asks, and each message is settled, with no dead letter and no
-// attempt burned.
+// A shutdown cancels twenty handlers whose side effects may already have started. The operations are neither marked as
+// failed nor blindly rerun. Instead, the next worker's reconciler looks them up. Every message is eventually acked, and
+// the interrupted runs do not count as attempts.
 func TestShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 	for name, paid := range map[string]func(i int) bool{
 		"all paid":  func(int) bool { return true },

@@ -17,7 +17,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// unaware is a connection whose server goes on with a call after the caller has hung up, as SQS does with a poll.
+// unaware is an HTTP client whose requests keep running on the server after the caller cancels them, as an SQS long
+// poll does.
 type unaware struct{ base *http.Client }
 
 func (u unaware) Do(r *http.Request) (*http.Response, error) {
@@ -31,7 +32,7 @@ func (u unaware) Do(r *http.Request) (*http.Response, error) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		res, err = u.base.Do(detached) //nolint:bodyclose // The caller closes it, and it holds only memory.
+		res, err = u.base.Do(detached) //nolint:bodyclose // The caller closes it, and the body is in memory anyway.
 	}()
 	select {
 	case <-done:
@@ -61,7 +62,7 @@ func TestCleanStopHidesNoMessage(t *testing.T) {
 	}
 }
 
-// The wait for a poll runs beside the drain, and ends even if SQS never responds.
+// Shutdown waits for the pending poll while it drains the handlers, and gives up on the poll if SQS never responds.
 func TestStopFitsIntoThirtySeconds(t *testing.T) {
 	t.Parallel()
 	for _, work := range []time.Duration{0, 14 * time.Second} {
@@ -82,7 +83,7 @@ func TestStopFitsIntoThirtySeconds(t *testing.T) {
 	}
 }
 
-// The bubble fails the test if the call outlives Run.
+// If the stalled visibility extension outlives Run, synctest fails the test.
 func TestStopDoesNotWaitToExtendADeletedMessage(t *testing.T) {
 	t.Parallel()
 	inCloud(t, func(t *testing.T, h *harness) {
@@ -101,8 +102,9 @@ func TestStopDoesNotWaitToExtendADeletedMessage(t *testing.T) {
 	})
 }
 
-// The worker stops mid-handler on a queue that allows one receive. Given time, the handler finishes. Otherwise
-// the worker dead-letters the message and lists its record, and a redrive runs it.
+// The worker shuts down while a handler is running, on a queue with a maxReceiveCount of 1. If DrainTimeout is long
+// enough, the handler finishes. Otherwise the message is dead-lettered, its record is flagged as needing attention, and
+// a redrive runs it again.
 // Reported elsewhere: each deploy killed running jobs and dead-lettered their messages.
 // https://github.com/cashapp/misk/pull/3892
 func TestStopWhereTheQueueAllowsOneReceive(t *testing.T) {
@@ -136,8 +138,9 @@ func TestStopWhereTheQueueAllowsOneReceive(t *testing.T) {
 	}
 }
 
-// The queue responds to a long poll with ten messages 200 ms after the stop. They are given back at once,
-// whatever the visibility, so that another worker has them within seconds, and no record is left behind.
+// Ten messages arrive 200 ms after shutdown begins, while a long poll is still pending. The worker requeues what it
+// receives immediately and creates no records, so another worker gets the messages within seconds despite the long
+// visibility timeout.
 // Reported elsewhere: a long poll returned after shutdown, and its messages stayed hidden.
 // https://github.com/ruby-shoryuken/shoryuken/issues/677
 func TestPollThatReturnsAfterTheStop(t *testing.T) {
@@ -171,9 +174,9 @@ func TestPollThatReturnsAfterTheStop(t *testing.T) {
 	})
 }
 
-// Twenty handlers that a shutdown cancels are no failures, with one attempt allowed, in each mode in which
-// nothing says that there was an effect: the next worker runs and completes all of them.
-// Reported elsewhere: handlers that a shutdown cancelled counted as failed.
+// A shutdown cancels twenty handlers before they start a side effect. In recovery modes that allow a rerun, this does
+// not count as a failure, so the next worker completes all of them even though MaxAttempts is 1.
+// Reported elsewhere: handlers canceled by a shutdown were counted as failed.
 // https://github.com/dapr/components-contrib/issues/4281
 func TestShutdownIsNoFailureInTheCloud(t *testing.T) {
 	basetest.SkipIfShort(t)

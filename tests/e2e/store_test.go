@@ -24,11 +24,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The claim's put is applied and its response lost; the SDK's own repeat fails its condition against it.
-// Reported elsewhere: a retried conditional write collided with its own first try.
+// The claim's PutItem succeeds but its response is lost, so the SDK's retry fails the condition check. The worker must
+// recognize the existing claim as its own.
+// Reported elsewhere: a retried conditional write collided with its own first attempt.
 // https://github.com/aws/aws-sdk-java/issues/2667
 func TestLostResponseOfTheClaim(t *testing.T) {
-	for _, lost := range []int{1, 2, 3, 5} { // by the SDK's repeats, the engine's, and both
+	for _, lost := range []int{1, 2, 3, 5} { // enough to exercise both the SDK's retries and the engine's
 		t.Run(fmt.Sprint(lost, " lost"), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				drop := awstest.DropResponse("PutItem")
@@ -50,8 +51,8 @@ func TestLostResponseOfTheClaim(t *testing.T) {
 	}
 }
 
-// An expired item that TTL has not deleted does not count: it is replaced in one write, by one of two
-// contenders.
+// An expired item that TTL has not yet deleted is treated as absent. When two workers compete for its key, one of them
+// replaces it in a single write.
 // Reported elsewhere: TTL ran late, so expired items were still found.
 // https://github.com/pallets-eco/flask-session/issues/240
 func TestExpiredItemStillThere(t *testing.T) {
@@ -59,7 +60,7 @@ func TestExpiredItemStillThere(t *testing.T) {
 		day := 24 * time.Hour
 		h.cloud.keyed("k", `{"amount":1}`)
 		h.RunWorkerFor(time.Second)
-		elapse(29*day + time.Minute) // the window, its margins and the rounding up
+		elapse(29*day + time.Minute) // the window, plus margins and rounding
 		if rec, err := engine.FromClient(h.NewConsumer().Dedupe()).Load(t.Context(), keyOf("k")); err != nil ||
 			rec.State != store.StateAbsent {
 			t.Errorf("the lookup says %s, %v, want not found", rec.State, err)
@@ -70,7 +71,7 @@ func TestExpiredItemStillThere(t *testing.T) {
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "again", wait(ctx, time.Second)
 		}
-		h.cloud.keyed("k", `{"amount":2}`) // another request may use the key now
+		h.cloud.keyed("k", `{"amount":2}`) // The key may now be used for a different request.
 		h.cloud.keyed("k", `{"amount":2}`)
 		one, two := h.StartWorker(), h.StartWorker()
 		elapse(time.Minute)
@@ -85,10 +86,10 @@ func TestExpiredItemStillThere(t *testing.T) {
 	})
 }
 
-// Within the window the same item does count, to the second.
+// A record keeps deduplicating messages until the last second of the window.
 func TestItemThatIsNotExpiredYet(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.access.WaitTime = time.Second // A stop waits for the poll.
+		h.cloud.access.WaitTime = time.Second // Keep polls short, because shutdown waits for them.
 		h.cloud.keyed("k", `{"amount":1}`)
 		h.RunWorkerFor(time.Second)
 		elapse(29*24*time.Hour - 2*time.Second)
@@ -99,8 +100,9 @@ func TestItemThatIsNotExpiredYet(t *testing.T) {
 	})
 }
 
-// Another program has written an expiry in milliseconds, 50,000 years ahead. It is not believed: the message is
-// kept, its event names the attribute, and everything else goes on. Once the item is gone it runs.
+// Another program writes expires_at in milliseconds, which puts it 50,000 years in the future. The worker rejects the
+// value and requeues the message with an error that mentions the attribute, while other keys are unaffected. Once the
+// item is deleted, the message runs.
 func TestForeignExpiryHoldsUpItsOwnKeyOnly(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *harness) {
 		r.cloud.keyed("bad", `{"amount":1}`)
@@ -144,9 +146,9 @@ func TestForeignExpiryHoldsUpItsOwnKeyOnly(t *testing.T) {
 	})
 }
 
-// Each operation has a partition key of its own; three of ten claims are throttled beyond the SDK's own
-// repeats.
-// Reported elsewhere: all operations had one partition key, which throttled.
+// Each operation has its own partition key. The table throttles 30% of writes, in bursts that outlast the SDK's
+// retries, and every operation must still run once.
+// Reported elsewhere: all operations shared one partition key, which was throttled.
 // https://github.com/aws-powertools/powertools-lambda-typescript/issues/3781
 func TestThrottledTable(t *testing.T) {
 	basetest.SkipIfShort(t)
@@ -156,7 +158,7 @@ func TestThrottledTable(t *testing.T) {
 		throttled := awstest.Throttle("PutItem")
 		throttled.Match = func(awstest.Call) bool {
 			n++
-			return n/9%10 < 3 // nine calls in a row: what SDK and engine repeat together
+			return n/9%10 < 3 // Nine consecutive failures exhaust the combined SDK and engine retries.
 		}
 		h.cloud.server.Inject(throttled)
 		ids := map[string]bool{}
@@ -174,7 +176,7 @@ func TestThrottledTable(t *testing.T) {
 				t.Errorf("k%d: %d attempts are counted, want 1", i, rec.Retry.Attempt)
 			}
 		}
-		// A message that is throttled again and again goes back after its hold time, which is at least 7.5 s.
+		// A repeatedly throttled message is requeued when its hold time, at least 7.5 s, expires.
 		heldTooLong := func(e consumer.Event) bool { return e.Requeued && e.Duration >= 7500*time.Millisecond }
 		if n := len(slices.DeleteFunc(slices.Clone(h.Events), heldTooLong)); n != messages {
 			t.Errorf("%d messages were settled %d times, want once each", messages, n)
@@ -183,7 +185,8 @@ func TestThrottledTable(t *testing.T) {
 	})
 }
 
-// The table is missing at the start: Run names it and the region, and receives nothing.
+// If the table is missing at startup, Run fails before receiving any messages, and its error includes the table name
+// and region.
 // Reported elsewhere: a missing table was ignored, and everything ran without protection.
 // https://github.com/useautumn/autumn/pull/2551
 func TestNoTableAtTheStart(t *testing.T) {
@@ -210,7 +213,7 @@ func TestNoQueueAtTheStart(t *testing.T) {
 	})
 }
 
-// The table is removed while the worker runs, or access to it denied.
+// While the worker is running, the table is deleted or access to it is revoked.
 func TestTableGoneMidRun(t *testing.T) {
 	for _, denied := range []bool{false, true} {
 		t.Run(map[bool]string{false: "removed", true: "access denied"}[denied], func(t *testing.T) {

@@ -24,7 +24,7 @@ import (
 
 const overSQS, overKafka = "SQS", "Kafka"
 
-// both is one operation that is asked for over two transports: a service on each, one table, one operation name.
+// both is a fixture with one SQS consumer and one Kafka consumer, which share a table and an operation name.
 type both struct {
 	*cloud
 
@@ -32,7 +32,7 @@ type both struct {
 	options []kgo.Opt
 
 	mu          sync.Mutex
-	ran         map[string][]string // transports by the operation's key
+	ran         map[string][]string // for each key, the transports on which the handler ran
 	replayed    map[string][]string
 	deadLetters []consumer.Event
 }
@@ -55,14 +55,14 @@ func onBoth(t *testing.T, f func(t *testing.T, b *both)) {
 	})
 }
 
-// start starts both services.
+// start starts the SQS and Kafka consumers.
 func (b *both) start(h consumer.Handler) (stop func()) {
 	b.t.Helper()
 	topic := kafka.Topic("work", kafka.Config{
 		Brokers: b.brokers, Group: "g", DeadLetter: "dead", Options: b.options,
 	})
 	one, two := b.service(overSQS, b.source(), h), b.service(overKafka, topic, h)
-	elapse(10 * time.Second) // the group has its partitions
+	elapse(10 * time.Second) // Wait for the partitions to be assigned.
 	return func() {
 		one.Stop()
 		two.Stop()
@@ -119,8 +119,8 @@ func (b *both) toQueue(body string, keys ...string) {
 	}
 }
 
-// An operation that is asked for over SQS and over Kafka takes effect once, whichever comes first; the other is
-// replayed from the record.
+// An operation requested over both SQS and Kafka takes effect once. Whichever message arrives first runs the handler,
+// and the other is skipped as a duplicate.
 func TestOneOperationOverTwoTransportsRunsOnce(t *testing.T) {
 	basetest.SkipIfShort(t)
 	onBoth(t, func(t *testing.T, b *both) {
@@ -134,7 +134,7 @@ func TestOneOperationOverTwoTransportsRunsOnce(t *testing.T) {
 		stop := b.start(consumer.JSON(func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "done", wait(ctx, 300*time.Millisecond)
 		}))
-		// One request as two producers write it.
+		// The two producers serialize the same request differently.
 		const viaSQS, viaKafka = `{"amount":700,"to":"a"}`, `{ "to": "a", "amount": 700 }`
 		b.toQueue(viaSQS, sqsFirst...)
 		b.toTopic(viaKafka, kafkaFirst...)
@@ -156,7 +156,8 @@ func TestOneOperationOverTwoTransportsRunsOnce(t *testing.T) {
 	})
 }
 
-// wantFirst: the handler ran for one transport, the named one if any, and the other was replayed from the record.
+// wantFirst checks that each key ran on one transport and was skipped on the other. If transport is not empty, it must
+// be the one on which the handler ran.
 func (b *both) wantFirst(transport string, keys ...string) {
 	b.t.Helper()
 	if len(keys) == 0 {

@@ -20,8 +20,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// The handler's only effect is a write in the completion's transaction. However often responses are lost it
-// counts once.
+// The handler's only side effect is a write in the transaction that completes the record. The write is applied once, no
+// matter how many responses are lost.
 func TestTxWhoseResponsesAreLost(t *testing.T) {
 	for _, lost := range []int{0, 1, 4, 10} {
 		inCloud(t, func(t *testing.T, h *harness) {
@@ -46,7 +46,7 @@ func TestTxWhoseResponsesAreLost(t *testing.T) {
 	}
 }
 
-// entries is a table of the application's own, to which the completion's transaction adds.
+// entries is the name of the application table that the handler updates in its transaction.
 const entries = "balances"
 
 func (c *cloud) makeEntries() {
@@ -67,7 +67,7 @@ func entryKey() map[string]ddb.AttributeValue {
 	return map[string]ddb.AttributeValue{"id": &ddb.AttributeValueMemberS{Value: "anna"}}
 }
 
-// book adds 7 to anna's balance, together with the completion.
+// book adds 7 to anna's balance in the transaction that completes op.
 func book(op *dedupe.Operation) error {
 	return dynamo.Tx(op, ddb.TransactWriteItem{Update: &ddb.Update{
 		TableName: aws.String(entries), Key: entryKey(), UpdateExpression: aws.String("ADD amount :n"),
@@ -92,12 +92,12 @@ func (c *cloud) wantBalance(want string) {
 	}
 }
 
-// deathbed is the connection of a worker that dies when it sends its first transaction: nothing comes back from then
-// on. What becomes of the transaction is the network's choice.
+// deathbed is an HTTP client that simulates a worker crashing as it sends its first transaction. The worker gets no
+// responses from then on, but the transaction may still reach DynamoDB.
 type deathbed struct {
 	plug
-	lands  bool          // the transaction arrives
-	after  time.Duration // so much later
+	lands  bool          // whether the transaction reaches DynamoDB
+	after  time.Duration // how long the transaction takes to arrive
 	once   sync.Once
 	landed sync.WaitGroup
 }
@@ -136,7 +136,7 @@ func (d *deathbed) land(r *http.Request) {
 	d.landed.Go(send)
 }
 
-// startDying starts a worker whose connection is d.
+// startDying starts a worker that uses d as its HTTP client.
 func (h *harness) startDying(d *deathbed) *worker {
 	h.T.Helper()
 	c := h.cloud
@@ -148,8 +148,9 @@ func (h *harness) startDying(d *deathbed) *worker {
 	return h.StartWorker()
 }
 
-// A worker is killed between the handler's return and its completion. Whether the transaction is lost, has landed
-// unseen, or lands while another worker has the operation or has completed it: the entry is there once.
+// A worker is killed after its handler returns, while it is committing. The balance must be updated exactly once,
+// whether the transaction is lost, commits without the worker's knowledge, or arrives during or after another worker's
+// run.
 func TestTogetherOfAKilledWorker(t *testing.T) {
 	for name, c := range map[string]struct {
 		lands bool

@@ -17,7 +17,8 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// hole is a connection on which nothing comes back while it is out.
+// hole is an HTTP client that simulates a network partition. Requests made while out is true hang until they are
+// canceled.
 type hole struct {
 	base *http.Client
 	out  *atomic.Bool
@@ -31,8 +32,8 @@ func (h hole) Do(r *http.Request) (*http.Response, error) {
 	return h.base.Do(r)
 }
 
-// Worker A holds m1 to m3 of one group, and loses SQS but not the table. When the visibility ends, worker B gives up m2
-// and completes m3. Worker A must not run m2 after that.
+// Worker A holds messages m1 to m3 of one group when it loses its connection to SQS, but not to the table. After the
+// visibility timeout expires, worker B dead-letters m2 and completes m3. Worker A must not run m2 after that.
 func TestWorkerCutOffFromSQSKeepsTheGroupsOrder(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Dedupe.MaxAttempts = 2
@@ -76,8 +77,8 @@ func TestWorkerCutOffFromSQSKeepsTheGroupsOrder(t *testing.T) {
 	})
 }
 
-// Only the visibility calls fail, and they fail slowly. The first payment outlasts its visibility timeout.
-// The others take no time, so they need no such call.
+// Only the calls that extend visibility fail, and they are slow to do so. The first payment outlasts its visibility
+// timeout, while the others finish instantly and need no extension.
 func TestFIFOGroupGoesOnWhileVisibilityCallsFail(t *testing.T) {
 	t.Parallel()
 	const call = "ChangeMessageVisibilityBatch"
@@ -88,7 +89,8 @@ func TestFIFOGroupGoesOnWhileVisibilityCallsFail(t *testing.T) {
 	}{
 		"throttled":   {throttled, 5, 10},
 		"no response": {silent, 30, 10},
-		// Such a small group never fills the worker, so there is always a fresh delivery behind the lapsed one.
+		// A group this small never fills the worker, so a delivery whose visibility timeout has expired is always
+		// followed by a fresh one.
 		"no response, small group": {silent, 5, 2},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Outcomes are remembered for 15 minutes, but a message can come back for 4 days, and from the dead-letter
-// queue for 14: the worker does not start, and says why.
+// The window is 15 minutes, but a message can be redelivered for 4 days, or redriven from the dead-letter queue for 14.
+// The worker refuses to start and explains why.
 // Reported elsewhere: records expired before the last duplicate arrived. https://github.com/hookdeck/outpost/issues/539
 func TestShortWindowIsRejected(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -66,7 +66,7 @@ func (c *cloud) set(url, name, v string) {
 	}
 }
 
-// shortWindow accepts a window of 15 minutes, and gives what is logged.
+// shortWindow configures a 15-minute window with AcceptShortWindow, and returns the worker's log.
 func (h *harness) shortWindow() *page {
 	log := &page{}
 	h.Config.Logger = slog.New(slog.NewTextHandler(log, nil))
@@ -74,8 +74,8 @@ func (h *harness) shortWindow() *page {
 	return log
 }
 
-// With the override: the reason is logged, and the copy that comes at 20 minutes is told and dead-lettered as
-// too old, by its time of sending, not run again.
+// With AcceptShortWindow set, the worker starts and logs the justification. A duplicate that is delivered 20 minutes
+// after it was sent is dead-lettered as too old instead of running again.
 func TestLateCopyWithTheOverride(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		log := h.shortWindow()
@@ -107,7 +107,7 @@ func TestLateCopyWithTheOverride(t *testing.T) {
 	})
 }
 
-// hide takes a message out of sight, as a worker does that dies with it.
+// hide makes a message invisible for d, as if a worker had received it and then crashed.
 func (c *cloud) hide(t *testing.T, id string, d time.Duration) {
 	t.Helper()
 	for {
@@ -135,8 +135,8 @@ func (c *cloud) hide(t *testing.T, id string, d time.Duration) {
 	}
 }
 
-// The window begins with the completion, not with the claim: a copy sent while the handler ran is still known
-// 20 minutes after the claim.
+// The window starts at completion, not at the claim. With a 10-minute handler and a 15-minute window, a duplicate is
+// therefore still recognized 20 minutes after the claim.
 func TestExpiryCountsFromTheCompletion(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.shortWindow()
@@ -160,7 +160,7 @@ func TestExpiryCountsFromTheCompletion(t *testing.T) {
 	})
 }
 
-// A message's age counts from when it was sent, so a delay in the queue does not make it younger.
+// A message's age is measured from when it was sent, so it includes the queue's delivery delay.
 func TestDelayedMessageIsAsOldAsItsSending(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.set(h.cloud.queue, "DelaySeconds", "900")
@@ -190,7 +190,7 @@ func TestOldDeadLetterThatIsMovedBack(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				h.Config.AcceptOlderThanWindow = c.accept
-				h.Config.Tenant = consumer.TenantAttribute("Tenant") // a mistake that is fixed later
+				h.Config.Tenant = consumer.TenantAttribute("Tenant") // This mistake dead-letters the message.
 				h.cloud.keyed("k", `{"amount":1}`)
 				h.RunWorkerFor(time.Minute)
 				h.WantNoRunsOrStoreCalls()
@@ -215,7 +215,8 @@ func TestOldDeadLetterThatIsMovedBack(t *testing.T) {
 	}
 }
 
-// wantTooOld: a delivery that was accepted although it is too old is told and counted as such.
+// wantTooOld checks whether the last event and the worker's counts report a delivery that was accepted despite being
+// too old.
 func (h *harness) wantTooOld(w *worker, want bool) {
 	h.T.Helper()
 	if got := w.Counts().TooOld; (got == 1) != want || got > 1 {
@@ -228,7 +229,7 @@ func (h *harness) wantTooOld(w *worker, want bool) {
 	}
 }
 
-// takeDead takes the only dead letter away.
+// takeDead removes the only message from the dead-letter queue and returns it.
 func (c *cloud) takeDead(t *testing.T) types.Message {
 	t.Helper()
 	out, err := c.sqs.ReceiveMessage(t.Context(),

@@ -25,10 +25,10 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// Dollars for a million, on demand in us-east-1.
+// On-demand prices in us-east-1, in dollars per million SQS requests and per million DynamoDB write units.
 const sqsPrice, writePrice = 0.40, 0.625
 
-// bill returns the dollars for a million jobs like the n that have run.
+// bill returns the cost in dollars per million jobs, extrapolated from the n jobs that ran.
 func (h *harness) bill(n int) float64 {
 	calls := 0
 	for _, name := range []string{"ReceiveMessage", "DeleteMessageBatch", "ChangeMessageVisibilityBatch"} {
@@ -47,7 +47,7 @@ func TestBillIsThatOfALoopThatBatchesDeletes(t *testing.T) {
 		w.running.Go(func() { w.deleteByHand(done) })
 		w.feed(jobs)
 		w.await(len(jobs))
-		loop = w.bill(len(jobs)) + 2*writePrice // Any loop needs a claim and a completion.
+		loop = w.bill(len(jobs)) + 2*writePrice // To deduplicate, the loop would also need two writes per job.
 	})
 	withHarness(t, harnessConfig{}, func(w *harness) {
 		w.start(1, consumer.Config{Workers: 64})
@@ -76,7 +76,8 @@ func TestCallUnderLookupCostsTwoWrites(t *testing.T) {
 	})
 }
 
-// A countingStore counts the writes of jobs. The reconciler saves its place with or without jobs.
+// A countingStore counts the writes made for jobs. It ignores the reconciler's checkpoints, which are written even when
+// there are no jobs.
 type countingStore struct {
 	*memstore.Store
 
@@ -110,7 +111,7 @@ func (h *harness) receiveByHand(done chan<- *string) {
 	}
 }
 
-// deleteByHand lets a delete wait a second for nine others.
+// deleteByHand deletes messages in batches of ten, waiting up to a second for a batch to fill.
 func (h *harness) deleteByHand(done <-chan *string) {
 	var batch []types.DeleteMessageBatchRequestEntry
 	var due <-chan time.Time
@@ -135,7 +136,7 @@ func (h *harness) deleteByHand(done <-chan *string) {
 	}
 }
 
-// limitTable lets the table take so many reads and writes a second, together.
+// limitTable throttles the table to a combined total of perSecond reads and writes per second.
 func (h *harness) limitTable(perSecond float64) {
 	tokens, last := perSecond, time.Now()
 	h.inject(awstest.Throttle(""), func(c awstest.Call) bool {
@@ -152,11 +153,11 @@ func (h *harness) limitTable(perSecond float64) {
 	})
 }
 
-// Fifty processes share a table that takes four calls a second. A job needs two.
+// Fifty processes share a table that is limited to four calls per second. Each job needs two calls.
 func TestIdleFleetLeavesASmallTableToTheWork(t *testing.T) {
 	t.Parallel()
 	const processes, jobs, perSecond = 50, 30, 4
-	const fleets, rounds = 4, 5 // The back-offs are random, so one fleet's figure varies by a fifth.
+	const fleets, rounds = 4, 5 // Average several fleets, because random backoff makes each result vary by 20%.
 	nothing := func(context.Context, reconcile.Query) (string, bool, error) { return "", false, nil }
 	var idleCalls float64
 	var took time.Duration
@@ -220,7 +221,7 @@ func TestQuickTakeoverAndItsPrice(t *testing.T) {
 			idlePolls := float64(w.server.CallCount("ReceiveMessage")-1) * sqsPrice
 			dollars, took = w.bill(1)-idlePolls, w.now()
 		})
-		// The reconciler saves its place with or without jobs, so those writes are no job's cost.
+		// The reconciler writes checkpoints even when idle, so subtract those writes from the cost of a job.
 		withHarness(t, s, func(w *harness) {
 			w.start(1, cfg)
 			time.Sleep(took - w.now())
@@ -234,7 +235,7 @@ func TestQuickTakeoverAndItsPrice(t *testing.T) {
 	}
 }
 
-// A shorter lease also shortens the waits of a message whose outcome is unknown.
+// A shorter lease also shortens the delay between deliveries of a message whose outcome is unknown.
 func TestShorterLeaseUsesUpReceivesSooner(t *testing.T) {
 	t.Parallel()
 	inCase(t, "takeover, lease 24 s", harnessConfig{}, func(w *harness) {
@@ -260,7 +261,8 @@ func (h *harness) takeover(cfg consumer.Config, age time.Duration) time.Duration
 	return h.starts[1].Sub(killed)
 }
 
-// unnoticed cuts off the store under handlers of all ages, and returns when the first of them is interrupted.
+// unnoticed starts handlers at staggered times, disconnects the store, and returns how long it takes for the first
+// handler to be interrupted.
 func (h *harness) unnoticed(cfg consumer.Config) time.Duration {
 	p := h.start(1, cfg)
 	for i := range 80 {

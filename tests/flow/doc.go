@@ -1,9 +1,9 @@
-// Package flow measures what users feel: waiting times, throughput and the bill, with and without outages. Run it with
-// make bench-flow, which prints a table and fails on a missed target. The regular CI run passes -short, and so leaves
-// out the cases that need many seconds of CPU.
+// Package flow measures the performance that users notice: latency, throughput and cost, with and without outages. Run
+// it with make bench-flow, which prints a table of results and fails if a target is missed. The regular CI run passes
+// -short, which skips the CPU-intensive cases.
 //
-// Real consumers run against package awstest, where every call takes 10 ms, or against a Kafka broker that responds at
-// once. The cases of outages keep their records in memory. Time is fake, so the figures do not depend on the machine.
-// Arrivals and handler times come from fixed seeds. The workers' jitter and the order of goroutines do not, so the
-// figures vary a little.
+// Real consumers run against package awstest, where every call takes 10 ms, or against a Kafka broker with no latency.
+// The outage cases keep their records in memory. The tests use a fake clock, so the results do not depend on the
+// machine. Arrival times and handler durations come from fixed seeds, but worker jitter and goroutine scheduling do
+// not, so the results vary slightly between runs.
 package flow

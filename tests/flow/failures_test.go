@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// Each call to a dead host times out after about 8 s, so 16 workers make two first attempts a second.
+// Each call to a dead host times out after about 8 s, so 16 workers make two first attempts per second.
 func TestNewWorkPassesAnyNumberOfFailingRetries(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -39,7 +39,8 @@ func TestNewWorkPassesAnyNumberOfFailingRetries(t *testing.T) {
 	}
 }
 
-// Calls with one timeout free all slots at once. Retries should still get one turn in four, which makes 80.
+// Calls that have the same timeout free all slots at the same moment. Retries should still get only one start in four,
+// which is 80 retries for the 240 first attempts.
 func TestNewWorkKeepsItsTurnsWhenFailuresEndTogether(t *testing.T) {
 	t.Parallel()
 	inCase(t, "healthy message behind 240 failures that end together", harnessConfig{}, func(w *harness) {
@@ -60,8 +61,8 @@ func TestNewWorkKeepsItsTurnsWhenFailuresEndTogether(t *testing.T) {
 	})
 }
 
-// The flow control slows failing retries down, but they must still use up their attempts.
-// The waits between 50 attempts add up to about five hours, and at most to seven.
+// Flow control slows down failing retries, but the messages must still run out of attempts eventually. The delays
+// between 50 attempts add up to about five hours, and seven at most.
 func TestFailingMessagesEndAsDeadLetters(t *testing.T) {
 	t.Parallel()
 	inCase(t, "500 messages that always fail", harnessConfig{heavy: true}, func(w *harness) {
@@ -75,7 +76,8 @@ func TestFailingMessagesEndAsDeadLetters(t *testing.T) {
 	})
 }
 
-// sendMixed sends n jobs. Those that unavailable picks belong to two tenants whose provider is down.
+// sendMixed sends n jobs and returns how many are healthy. The jobs for which unavailable returns true are split
+// between two tenants whose provider is down.
 func (h *harness) sendMixed(n int, work time.Duration, unavailable func(i int) bool) (healthy int) {
 	jobs := arrivals(n, 1, about(work))
 	for i := range jobs {
@@ -90,7 +92,7 @@ func (h *harness) sendMixed(n int, work time.Duration, unavailable func(i int) b
 	return healthy
 }
 
-// inject adds a fault in front of the calls' delay.
+// inject adds a fault that takes precedence over the simulated call latency.
 func (h *harness) inject(f awstest.Fault, match func(awstest.Call) bool) {
 	h.undelay()
 	f.Match = match
@@ -140,7 +142,7 @@ func TestHealthyWorkKeepsItsSpeed(t *testing.T) {
 	}
 }
 
-// Three processes share a table that takes four writes a second. A job needs three.
+// Three processes share a table that is limited to four writes per second. Each job needs three writes.
 func TestThrottledTableIsUsedWell(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{60, 300} {

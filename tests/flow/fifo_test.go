@@ -12,8 +12,8 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 )
 
-// A FIFO queue with a maxReceiveCount of up to 10 is read one message at a time. These cases show what that saves, and
-// what it costs.
+// A FIFO queue with a maxReceiveCount of 10 or less is read one message at a time. These tests measure the benefit in
+// dead letters and the cost in throughput.
 
 func ordinaryFIFOQueue(maxReceives int) harnessConfig {
 	s := ordinaryQueue(maxReceives)
@@ -21,7 +21,8 @@ func ordinaryFIFOQueue(maxReceives int) harnessConfig {
 	return s
 }
 
-// Each job has a fixed series of responses, so no loop can make fewer dead letters than the plain one.
+// Each job gets a fixed sequence of provider responses, so the plain receive loop gives a lower bound on the number of
+// dead letters.
 func TestFIFOMessagesKeepTheirOwnReceives(t *testing.T) {
 	t.Parallel()
 	for _, limit := range []int{1, 3, 5, 10} {
@@ -63,7 +64,8 @@ func (h *harness) addFlakyJobs(n int) {
 	h.add(n, payment, "flaky")
 }
 
-// At the limit, each handler that a group can use is always busy with a job and its two writes.
+// Throughput is compared with the theoretical maximum, at which every handler that the groups can occupy is always busy
+// with a job or its two store writes.
 func TestPollsOfOneKeepHandlersBusy(t *testing.T) {
 	t.Parallel()
 	const quick = 50 * time.Millisecond
@@ -73,7 +75,7 @@ func TestPollsOfOneKeepHandlersBusy(t *testing.T) {
 		work               time.Duration
 		target             float64
 	}{
-		{"one group", 200, 1, 16, quick, 0.75}, // Each message waits for the ack before it, and for its own poll.
+		{"one group", 200, 1, 16, quick, 0.75}, // Each message waits for the previous ack and then for its own poll.
 		{"200 groups, 64 workers", 1000, 200, 64, quick, 0.85},
 		{"200 groups, 16 workers, jobs of 2 s", 400, 200, 16, 2 * time.Second, 0.9},
 	} {

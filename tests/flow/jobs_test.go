@@ -14,14 +14,15 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 )
 
-// A job is the body of a message. N is its key. Kind decides how the provider responds, and may be its tenant.
+// A job is the body of a message, and N is its idempotency key. Kind determines how the provider responds, and is also
+// the tenant if tenants are enabled.
 type job struct {
 	N           int
 	Group, Kind string
 	Work        time.Duration
 	Sent        time.Time
 	Padding     string        `json:",omitempty"`
-	at          time.Duration // of its arrival
+	at          time.Duration // arrival time, relative to the start of feed
 }
 
 type run struct {
@@ -30,7 +31,7 @@ type run struct {
 	began, ended time.Time
 }
 
-// arrivals returns n jobs that arrive at random, rate in a second.
+// arrivals returns n jobs with random arrival times, averaging rate jobs per second.
 func arrivals(n int, rate float64, work func(*rand.Rand) time.Duration) []job {
 	r, jobs := rand.New(rand.NewPCG(1, 2)), make([]job, n)
 	var at time.Duration
@@ -41,12 +42,12 @@ func arrivals(n int, rate float64, work func(*rand.Rand) time.Duration) []job {
 	return jobs
 }
 
-// about returns handler times from half of mean to one and a half.
+// about returns a generator of handler durations between 0.5 and 1.5 times mean.
 func about(mean time.Duration) func(*rand.Rand) time.Duration {
 	return func(r *rand.Rand) time.Duration { return mean/2 + time.Duration(r.Int64N(int64(mean))) }
 }
 
-// feed sends each job at its time.
+// feed sends each job at its arrival time.
 func (h *harness) feed(jobs []job) {
 	began := time.Now()
 	for _, j := range jobs {
@@ -55,7 +56,7 @@ func (h *harness) feed(jobs []job) {
 	}
 }
 
-// send takes no time.
+// send enqueues jobs immediately, without simulated latency.
 func (h *harness) send(jobs ...job) {
 	jobs = slices.Clone(jobs)
 	for i := range jobs {
@@ -68,12 +69,13 @@ func (h *harness) send(jobs ...job) {
 	}
 }
 
-// add sends n new jobs, of the kinds in turn.
+// add sends n new jobs, cycling through the given kinds.
 func (h *harness) add(n int, work time.Duration, kinds ...string) {
 	h.send(h.newJobs(n, work, kinds...)...)
 }
 
-// newJobs numbers its jobs after all earlier ones. On a FIFO queue, ten in a row share a group.
+// newJobs creates n jobs, continuing the numbering from previous calls. On a FIFO queue, every ten consecutive jobs
+// share a message group.
 func (h *harness) newJobs(n int, work time.Duration, kinds ...string) []job {
 	jobs := make([]job, n)
 	for i := range jobs {
@@ -86,7 +88,7 @@ func (h *harness) newJobs(n int, work time.Duration, kinds ...string) []job {
 	return jobs
 }
 
-// callProvider is the usual handler.
+// callProvider is the default handler.
 func (h *harness) callProvider(ctx context.Context, _ string, j job) (string, error) {
 	h.locked(func() { h.calls++ })
 	if h.providerErr != nil {
@@ -97,7 +99,8 @@ func (h *harness) callProvider(ctx context.Context, _ string, j job) (string, er
 	return "done", h.work(ctx, j)
 }
 
-// inSteps is a handler that counts lost attempts. It makes no call for a job of the kind "empty".
+// inSteps is a handler that calls the provider in a step and, on success, adds the job's earlier attempts to
+// lostAttempts. Jobs of the kind "empty" succeed without calling the provider.
 func (h *harness) inSteps(ctx context.Context, op *dedupe.Operation, j job) (string, error) {
 	if j.Kind == "empty" {
 		return "nothing to pay", nil
@@ -111,7 +114,8 @@ func (h *harness) inSteps(ctx context.Context, op *dedupe.Operation, j job) (str
 	return id, err
 }
 
-// holdThenPay is a handler that an unavailable error leaves partially completed.
+// holdThenPay is a two-step handler. The first step always succeeds, so a provider outage leaves the operation
+// partially completed.
 func (h *harness) holdThenPay(ctx context.Context, op *dedupe.Operation, j job) (string, error) {
 	_, err := dedupe.Step(ctx, op, "hold", func(context.Context, string) (string, error) {
 		h.locked(func() { h.holds++ })
@@ -144,16 +148,17 @@ func (h *harness) locked(f func()) {
 	f()
 }
 
-// count reads a counter that the harness's lock guards.
+// count reads a counter that is guarded by h.mu.
 func (h *harness) count(counter *int) (n int) {
 	h.locked(func() { n = *counter })
 	return n
 }
 
-// never is the time of what has not happened. It misses every target.
+// never is the time reported for an event that did not happen. It is large enough to miss every target.
 const never = 1000 * time.Hour
 
-// paidAt waits for the nth job of a kind, and returns the harness's age at its end. It gives up at the age of limit.
+// paidAt waits for the nth job of the given kind to finish and returns its completion time, measured from the start of
+// the harness. If h.now() reaches limit first, it returns the constant never.
 func (h *harness) paidAt(kind string, n int, limit time.Duration) time.Duration {
 	for {
 		var ends []time.Duration
@@ -168,7 +173,7 @@ func (h *harness) paidAt(kind string, n int, limit time.Duration) time.Duration 
 	}
 }
 
-// until waits for done, which it calls under the harness's lock.
+// until polls done, with h.mu held, until it returns true.
 func (h *harness) until(done func() bool) {
 	h.t.Helper()
 	for end, ok := time.Now().Add(5*time.Hour), false; ; time.Sleep(time.Second) {
@@ -181,7 +186,8 @@ func (h *harness) until(done func() bool) {
 	}
 }
 
-// await waits for n jobs and their acks. A figure counts only if each job ran once, and its group kept its order.
+// await waits for n jobs to finish and be acked. It fails the test unless each job ran once and each group stayed in
+// order, because a measurement would be meaningless otherwise.
 func (h *harness) await(n int) {
 	h.t.Helper()
 	h.until(func() bool { return len(h.runs) >= n })
@@ -203,8 +209,8 @@ func (h *harness) await(n int) {
 }
 
 const (
-	payment         = 100 * time.Millisecond // how long the provider takes for a usual job
-	throttleLatency = 20 * time.Millisecond  // how long it takes to return 429
+	payment         = 100 * time.Millisecond // provider latency for a typical job
+	throttleLatency = 20 * time.Millisecond  // provider latency for a 429 response
 )
 
 var (
@@ -212,7 +218,8 @@ var (
 	errTimeout     = workertest.ErrUnclassified
 )
 
-// downUntil fails the kinds that begin with "away" until the harness has this age, and "offline" forever.
+// downUntil makes the provider unavailable until h.now() reaches end for jobs whose kind starts with "away", and
+// permanently for those whose kind starts with "offline".
 func (h *harness) downUntil(end time.Duration) {
 	h.providerErr = func(j job) error {
 		if strings.HasPrefix(j.Kind, "offline") || strings.HasPrefix(j.Kind, "away") && h.now() < end {
@@ -222,7 +229,7 @@ func (h *harness) downUntil(end time.Duration) {
 	}
 }
 
-// slowOutage makes each of the provider's unavailable errors take this long.
+// slowOutage delays every provider error by the given duration.
 func (h *harness) slowOutage(takes time.Duration) {
 	respond := h.providerErr
 	h.providerErr = func(j job) error {
@@ -234,7 +241,7 @@ func (h *harness) slowOutage(takes time.Duration) {
 	}
 }
 
-// limitRate lets the provider accept rate calls a second, and fail the others with err.
+// limitRate makes the provider accept rate calls per second and reject the rest with err.
 func (h *harness) limitRate(rate float64, err error) {
 	tokens, filled := 0.0, time.Now()
 	h.providerErr = func(job) error {

@@ -97,7 +97,8 @@ func TestLargeBacklogRecoversQuicklyFromShortOutage(t *testing.T) {
 	}
 }
 
-// A success must not make the worker believe that an unavailable message is at fault.
+// When other messages succeed during an outage, the worker must not conclude that the unavailable messages are
+// themselves at fault.
 func TestOutageBesideSuccessesCostsNothing(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -126,7 +127,7 @@ func TestOutageBesideSuccessesCostsNothing(t *testing.T) {
 	}
 }
 
-// Each message that is always unavailable may delay the others of its scope by 15 s.
+// Each permanently unavailable message may delay the other messages in its scope by 15 s.
 func TestWorkResumesAmongMessagesThatAreAlwaysUnavailable(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -134,7 +135,8 @@ func TestWorkResumesAmongMessagesThatAreAlwaysUnavailable(t *testing.T) {
 		lasts   time.Duration
 		minutes float64
 	}{
-		// Chance decides which message is probed. It usually takes seconds, but now and then more than a minute.
+		// The message to probe is chosen at random, so resuming usually takes seconds but occasionally takes more than
+		// a minute.
 		{"two minutes", 2 * time.Minute, 5},
 		{"an hour", time.Hour, (1 + 200) * 0.25},
 	} {
@@ -167,19 +169,20 @@ func TestDeploysInAnOutageMakeNoDeadLetter(t *testing.T) {
 	})
 }
 
-// A timeout costs a receive even between unavailable errors, and five receives are sure to last only 42 minutes.
-// Each message has a fixed series of responses.
+// A timeout uses up a receive even if the surrounding calls return Unavailable, and five receives are only guaranteed
+// to last 42 minutes. Each message gets a fixed sequence of provider responses.
 func TestTimeoutsWithinAnOutageCostReceives(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		n, minutes, receives int
 		outlasted            bool
-		backlogMinutes       float64 // the longest wait, and a margin
+		backlogMinutes       float64 // the longest retry delay plus a margin
 	}{
 		{5, 40, 5, true, 37},
 		{100, 40, 5, true, 37},
 		{100, 60, 100, true, 12},
-		// The messages of a scope share its probes, so few messages use up their receives sooner than many.
+		// Probes are spread over all messages in a scope, so a small backlog runs out of receives sooner than a large
+		// one.
 		{5, 60, 5, false, 0},
 		{100, 60, 5, false, 0},
 	} {
@@ -204,7 +207,8 @@ func TestTimeoutsWithinAnOutageCostReceives(t *testing.T) {
 	}
 }
 
-// downWithTimeoutsUntil makes each fifth call of a job time out, and the others unavailable.
+// downWithTimeoutsUntil simulates an outage in which every fifth call for a job times out and the rest return
+// Unavailable.
 func (h *harness) downWithTimeoutsUntil(end time.Duration) {
 	calls := map[int]int{}
 	h.providerErr = func(j job) error {
@@ -212,7 +216,8 @@ func (h *harness) downWithTimeoutsUntil(end time.Duration) {
 		defer h.mu.Unlock()
 		calls[j.N]++
 		timesOut := (j.N+calls[j.N])%5 == 0
-		// The worst cases: the first unavailable error on one of the five receives, and then every fourth call.
+		// Jobs 0 to 4 are the worst cases. Job N first gets Unavailable on receive N+1, and then on every fourth call.
+		// All of its other calls time out.
 		if j.N < 5 {
 			timesOut = calls[j.N] <= j.N || (calls[j.N]-j.N)%4 != 1
 		}
@@ -226,7 +231,7 @@ func (h *harness) downWithTimeoutsUntil(end time.Duration) {
 	}
 }
 
-// An invocation holds nothing, so each unavailable error costs a receive.
+// A Lambda invocation cannot park messages, so each Unavailable error uses up a receive.
 func TestLambdaOutlastsAnOutage(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ hours, receives int }{{1, 5}, {23, 100}} {
@@ -242,7 +247,7 @@ func TestLambdaOutlastsAnOutage(t *testing.T) {
 	}
 }
 
-// One process with two handlers meets the outage. Seven more start after two minutes.
+// Only one process, with two handlers, is running during the outage. Seven more start after two minutes.
 func TestLongJobsSpreadAfterAShortOutage(t *testing.T) {
 	t.Parallel()
 	inCase(t, "outage of 20 s before twelve jobs of 45 minutes", harnessConfig{}, func(w *harness) {
@@ -255,7 +260,8 @@ func TestLongJobsSpreadAfterAShortOutage(t *testing.T) {
 	})
 }
 
-// A worker without tenants has no healthy scope to look for. So it leaves its backlog to other workers.
+// Without tenants, all messages share one scope, so receiving more of them during an outage cannot turn up healthy
+// work. The worker therefore leaves the backlog in the queue for other workers.
 func TestWorkerWithOneScopeReceivesOnlyWhatItTries(t *testing.T) {
 	t.Parallel()
 	inCase(t, "outage without tenants, 4,000 messages", harnessConfig{}, func(w *harness) {
@@ -276,7 +282,7 @@ func TestWorkerWithOneScopeReceivesOnlyWhatItTries(t *testing.T) {
 	})
 }
 
-// The limit is 50, and each of the 16 running handlers can add one.
+// MaxPartial is 50, but each of the 16 handlers that are already running can add one more partial operation.
 func TestMaxPartialLimitsTheHolds(t *testing.T) {
 	t.Parallel()
 	const target = 50 + 16

@@ -10,7 +10,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// Some records stay open, and 50 mails a second follow on their partition. Each record has a key of its own.
+// Some Kafka records remain unfinished while 50 email jobs per second arrive behind them on the same partition. Every
+// record has a different key.
 func TestMailsPassOpenKafkaRecords(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -38,7 +39,7 @@ func TestMailsPassOpenKafkaRecords(t *testing.T) {
 	}
 }
 
-// longestWaitOf returns how long the slowest of n jobs has waited for its start.
+// longestWaitOf waits for n jobs of the given kind and returns the longest time that any of them waited to start.
 func (h *harness) longestWaitOf(kind string, n int) (longest time.Duration) {
 	if h.paidAt(kind, n, h.now()+2*time.Minute) == never {
 		return never

@@ -36,7 +36,7 @@ func TestRateLimitIsUsedWithFewCalls(t *testing.T) {
 	} {
 		t.Run("rate limit of "+c.name, func(t *testing.T) {
 			t.Parallel()
-			runs := 4 // Some runs make 5 % more calls by chance, which the tightest target would notice.
+			runs := 4 // A single run can make 5% more calls by chance and miss the tightest target, so average.
 			if c.heavy {
 				runs = 1
 			}
@@ -76,12 +76,13 @@ func TestRetryAfterSlowsItsScope(t *testing.T) {
 		w.start(1, consumer.Config{})
 		time.Sleep(time.Minute)
 		w.atMost("calls in the first minute", float64(w.count(&w.calls)), 25)
-		// The last unavailable error asks for ten more minutes.
+		// A call that fails just before the outage ends is still told to wait another ten minutes.
 		w.atMost("minutes until all are paid", w.paidAt("away", 500, time.Hour).Minutes(), 21)
 	})
 }
 
-// Four processes start one after the other. The first must not draw in the backlog because of one unavailable error.
+// Four processes start one after another. A single Unavailable error must not cause the first to take the whole
+// backlog.
 func TestOneRetryAfterLeavesLongJobsToOthers(t *testing.T) {
 	t.Parallel()
 	inCase(t, "one `Retry-After` among 40 jobs of ten minutes", harnessConfig{}, func(w *harness) {
@@ -100,8 +101,9 @@ func TestOneRetryAfterLeavesLongJobsToOthers(t *testing.T) {
 	})
 }
 
-// A route may run two mails at a time, and has thousands. Each one that a worker requeues loses one of its receives.
-// With a receive limit of 100, each may go back 25 times, which makes 10,000 too slow to play.
+// A route that is limited to two concurrent handlers has a backlog of thousands of emails. Each requeue uses up one of
+// a message's receives. With a receive limit of 100, a message can be requeued 25 times, so that case would be too slow
+// to simulate with 10,000 messages.
 func TestBacklogOfALimitedRouteMakesNoDeadLetter(t *testing.T) {
 	t.Parallel()
 	const each = time.Second

@@ -1,3 +1,4 @@
-// Package malformed sends a worker a mix of malformed and good messages over each transport. Every bad message must be
-// dead-lettered with its reason, and every good one must take effect once. Memory use must be bounded by what was sent.
+// Package malformed sends a worker a mix of malformed and valid messages over each transport. Every malformed message
+// must be dead-lettered with the right reason, and every valid one must take effect once. Memory use must stay
+// proportional to the amount of data sent.
 package malformed

@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// A test sends this many messages, of which at least this many are malformed.
+// The number of messages that a test sends, and the minimum number of them that must be malformed.
 var (
 	messages  = basetest.UsualOrExhaustive(300, 18_000)
 	malformed = basetest.UsualOrExhaustive(150, 10_000)
@@ -31,17 +31,17 @@ func TestMain(m *testing.M) {
 
 const operation = "refund"
 
-// A judge watches one worker. What a message's end has to be is known by its id.
+// A judge observes one worker and compares the outcome of each message with the expected one.
 type judge struct {
 	mu      sync.Mutex
 	shots   map[string]*shot // by message id
-	open    map[string]bool  // ids
-	done    chan struct{}    // closed when none is open
-	effects map[string]int   // by key
+	open    map[string]bool  // IDs of messages not yet acked or dead-lettered
+	done    chan struct{}    // closed when all messages are settled
+	effects map[string]int   // number of handler runs per key
 	dead    int
 	wrong   []string
-	max     uint64 // bytes alive
-	min     int    // malformed messages
+	max     uint64 // peak live heap, in bytes
+	min     int    // minimum number of malformed messages required
 }
 
 func newJudge(least int) *judge {
@@ -51,7 +51,7 @@ func newJudge(least int) *judge {
 	}
 }
 
-// expects is told of each message that was sent.
+// expects registers a sent message and its expected outcome.
 func (j *judge) expects(id string, s *shot) { j.shots[id], j.open[id] = s, true }
 
 func (j *judge) run(op *dedupe.Operation) {
@@ -71,7 +71,7 @@ func (j *judge) observe(_ context.Context, e consumer.Event) {
 	case !known:
 		j.wrong = append(j.wrong, "a message that nobody sent: "+e.MessageID)
 		return
-	case e.Disposition == queue.Nacked: // it comes again
+	case e.Disposition == queue.Nacked: // The message will be redelivered.
 		return
 	case e.Disposition == queue.DeadLettered && s.rival && e.Reason == deadletter.KeyReuse:
 		j.dead++
@@ -89,7 +89,7 @@ func (j *judge) observe(_ context.Context, e consumer.Event) {
 	}
 }
 
-// work runs a worker until every message has come to its end, and the broker has none left.
+// work runs a worker until every message is settled and the broker is empty, then checks the outcomes and memory use.
 func (j *judge) work(t *testing.T, transport string, source queue.Source, store *dynamo.Store, left func() int) {
 	t.Helper()
 	handler := consumer.JSON(func(_ context.Context, op *dedupe.Operation, r struct{ N int }) (int, error) {
@@ -125,7 +125,7 @@ func (j *judge) work(t *testing.T, transport string, source queue.Source, store 
 		}
 	case err := <-ended:
 		t.Fatalf("the worker has stopped: %v", err)
-	case <-time.After(24 * time.Hour): // of the bubble
+	case <-time.After(24 * time.Hour): // in fake time
 		j.mu.Lock()
 		for id := range j.open {
 			t.Errorf("%s (%s) has come to no end", j.shots[id].kind, id)
@@ -147,15 +147,16 @@ func (j *judge) work(t *testing.T, transport string, source queue.Source, store 
 		transport, len(j.shots), j.kinds(), j.malformed(), j.dead, len(j.effects), (int(j.max)-int(atFirst))>>20)
 }
 
-// bounded: a message costs work in proportion to its size, and what is held of messages is what a worker holds of the
-// largest ones. Server and clients are in the same process, and are counted with it.
+// bounded checks that total allocations are proportional to the amount of data sent, and that the live heap grew by no
+// more than that amount plus a fixed allowance. Both figures include the server and clients, which run in the same
+// process.
 func bounded(t *testing.T, messages, sent, allocated, more int) {
 	t.Helper()
 	t.Logf("%d MiB sent, %d MiB allocated, at most %d MiB more were alive", sent>>20, allocated>>20, more>>20)
 	if most := 150*sent + messages<<18; allocated > most {
 		t.Errorf("%d MiB were allocated, want at most %d", allocated>>20, most>>20)
 	}
-	if most := 256<<20 + sent; more > most { // the broker has every dead letter twice
+	if most := 256<<20 + sent; more > most { // The broker stores each dead-lettered message twice.
 		t.Errorf("%d MiB more were alive, want at most %d", more>>20, most>>20)
 	}
 }
@@ -168,7 +169,7 @@ func (j *judge) kinds() int {
 	return len(seen)
 }
 
-// malformed counts messages that can only be dead-lettered.
+// malformed counts the messages that must always be dead-lettered.
 func (j *judge) malformed() (n int) {
 	for _, s := range j.shots {
 		if s.reason != "" {
@@ -206,7 +207,7 @@ func (j *judge) verdict(t *testing.T) {
 	}
 }
 
-// alive is what the last collection left, server included.
+// alive returns the size of the live heap after the last garbage collection, including the in-process server.
 func alive() uint64 { return read("/gc/heap/live:bytes") }
 
 func allocated() uint64 { return read("/gc/heap/allocs:bytes") }

@@ -11,22 +11,23 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// A shot is one message. Without a reason it takes effect, else it is dead-lettered with that reason.
+// A shot is a test message and its expected outcome. If reason is empty, the message must take effect; otherwise it
+// must be dead-lettered with that reason.
 type shot struct {
 	kind   string
 	attrs  []queue.Attribute
 	body   []byte
 	reason string
-	key    string // "" if it is not known to the worker
-	// Another shot has its key and another body: one of the two takes effect, whichever.
+	key    string // empty if the message has no usable key
+	// rival marks messages that share a key but have different bodies. Exactly one of them must take effect.
 	rival  bool
-	copies int                          // beyond the first
-	bend   func(envelope string) string // nil: an envelope is as SNS makes it
+	copies int                          // number of additional copies to send
+	bend   func(envelope string) string // corrupts the SNS envelope; nil leaves it intact
 }
 
 const tenantName = "Tenant"
 
-// good is what every kind starts from.
+// good returns the nth valid message. All other kinds of message are derived from it.
 func good(n int) shot {
 	s := shot{kind: "good", key: fmt.Sprint("key-", n)}
 	s.body = fmt.Appendf(nil, `{"n":%d}`, n)
@@ -38,7 +39,8 @@ func text(name, value string) queue.Attribute {
 	return queue.Attribute{Name: name, Value: []byte(value)}
 }
 
-// kinds are what both transports can carry. Each changes the good message number n.
+// kinds returns the kinds of message that both transports can carry. Each is a function that modifies the nth valid
+// message.
 func kinds() map[string]func(s *shot, n int) {
 	key := func(v string) func(*shot, int) {
 		return func(s *shot, _ int) { s.attrs[0].Value, s.key, s.reason = []byte(v), "", deadletter.MalformedKey }
@@ -68,7 +70,8 @@ func kinds() map[string]func(s *shot, n int) {
 		"good, text of all planes": func(s *shot, n int) {
 			s.body = fmt.Appendf(nil, `{"n":%d,"x":"é€😀\u0000\ud83d\ude00"}`, n)
 		},
-		// The key is the id of a good message's record. If they shared that record, only one would take effect.
+		// The key equals the store ID of another valid message's record. If the two messages were mapped to the same
+		// record, only one would take effect.
 		"good, a key that looks like an id": func(s *shot, n int) {
 			s.setKey(dedupe.Key{Tenant: "acme", Operation: operation, ID: good(n - n%8).key}.StoreID())
 		},
@@ -132,7 +135,7 @@ func kinds() map[string]func(s *shot, n int) {
 	}
 }
 
-// perKind numbers that follow each other share a rival's key.
+// perKind is the length of each run of consecutive messages within which the "key reused" messages share a key.
 const perKind = 200
 
 func deep(levels int) string {
@@ -141,14 +144,15 @@ func deep(levels int) string {
 
 func (s *shot) setKey(key string) { s.key, s.attrs[0].Value = key, []byte(key) }
 
-// fill adds attributes up to a number.
+// fill adds attributes until the message has n of them.
 func (s *shot) fill(n int, value string) {
 	for i := len(s.attrs); i < n; i++ {
 		s.attrs = append(s.attrs, text(fmt.Sprint("Another-", i), value))
 	}
 }
 
-// salvo mixes messages of each kind in turn with good ones; some kinds are good too.
+// salvo generates the messages for a test. Every eighth is a plain valid message, and the rest cycle through the common
+// kinds and the transport-specific kinds in own, some of which are valid too.
 func salvo(messages int, own map[string]func(*shot, int)) []shot {
 	all := kinds()
 	maps.Copy(all, own)
@@ -165,7 +169,8 @@ func salvo(messages int, own map[string]func(*shot, int)) []shot {
 	return shots
 }
 
-// rarely leaves most of the messages good: what is large stays in the server's memory.
+// rarely applies kind to only one message in ten and leaves the rest valid. It is used for large messages, which stay
+// in the server's memory.
 func rarely(kind func(*shot, int)) func(*shot, int) {
 	times := 0
 	return func(s *shot, n int) {

@@ -25,7 +25,8 @@ const (
 	mib   = 1 << 20
 )
 
-// What SQS itself rejects, such as control characters, never gets so far.
+// ownOfSQS returns the kinds of message that are specific to SQS. It omits input that SQS itself rejects, such as
+// control characters, because that never reaches a worker.
 func ownOfSQS() map[string]func(*shot, int) {
 	return map[string]func(*shot, int){
 		"good, a number as the key": func(s *shot, n int) {
@@ -147,7 +148,7 @@ func overSQS(
 	})
 }
 
-// ownOfSNS are envelopes that SNS does not make.
+// ownOfSNS returns the kinds of message that are specific to SNS, most of which are malformed envelopes.
 func ownOfSNS() map[string]func(*shot, int) {
 	bent := func(reason string, bend func(string) string) func(*shot, int) {
 		return func(s *shot, _ int) { s.reason, s.bend = reason, bend }
@@ -155,7 +156,8 @@ func ownOfSNS() map[string]func(*shot, int) {
 	change := func(from, to string) func(*shot, int) {
 		return bent(deadletter.MalformedBody, func(e string) string { return strings.Replace(e, from, to, 1) })
 	}
-	// Dead letters of ours say so beside the envelope. What stands in it is the publisher's.
+	// Genuine dead-letter attributes are set on the SQS message, outside the envelope. Attributes inside the envelope
+	// belong to the publisher, so forging one there has no effect.
 	marked := func(s *shot, _ int) { s.attrs = append(s.attrs, text("Claimonce-Sent", "soon")) }
 	return map[string]func(*shot, int){
 		"a forged dead letter": marked, "a dead letter never sent": marked,
@@ -177,7 +179,7 @@ func ownOfSNS() map[string]func(*shot, int) {
 	}
 }
 
-// enveloped is a message as SNS sends it on without raw delivery.
+// enveloped wraps s in the envelope that SNS adds when raw message delivery is disabled.
 func enveloped(s *shot) *shot {
 	type value struct{ Type, Value string }
 	attrs := map[string]any{}
@@ -207,6 +209,6 @@ func enveloped(s *shot) *shot {
 
 func TestMalformedMessagesInEnvelopes(t *testing.T) {
 	basetest.SkipIfShort(t)
-	const part = 3 // the adapter is the same
+	const part = 3 // Send only a third as many messages, because the plain SQS test covers the same adapter.
 	overSQS(t, "SQS in SNS envelopes", part, sqs.Config{Envelope: sqs.SNS}, ownOfSNS(), enveloped)
 }

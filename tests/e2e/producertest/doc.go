@@ -1,3 +1,3 @@
 // Package producertest tests the transactional outbox: SendTx, which stores a message, and the relay that publishes it.
-// The same tests run on DynamoDB and PostgreSQL, and kill real processes.
+// The same tests run on DynamoDB and PostgreSQL, and some of them kill real processes.
 package producertest

@@ -22,20 +22,20 @@ var (
 	payout = dedupe.OutboxMessage{To: "payouts", Key: "payout-4711", Body: []byte(`{"amount":100}`)}
 )
 
-// A database is a store with a business table beside it.
+// A database holds a record store and an application table.
 type database struct {
 	store store.Store
-	// produce adds a business row and the message in one transaction, and sends the message as the docs say.
-	// If commit is false, the transaction fails.
+	// produce writes an application row and the message in one transaction, then sends the message in the documented
+	// way. If commit is false, the transaction fails.
 	produce func(client *dedupe.Client, key dedupe.Key, o dedupe.OutboxMessage, commit bool) error
 	rows    func() int
 }
 
-// A broker keeps the messages that it accepts.
+// A broker is a fake message broker that records the messages it accepts.
 type broker struct {
 	mu      sync.Mutex
 	got     []dedupe.OutboxMessage
-	rejects string // a destination
+	rejects string // sends to this destination fail
 }
 
 func (b *broker) send(_ context.Context, d store.OutboxBatch) error {
@@ -100,12 +100,12 @@ func producesOnce(t *testing.T, db database) {
 	wantErr(t, newRelay(t, client, 1).RunOnce(t.Context()), nil)
 	db.want(t, b, 1, 1)
 
-	shared := dedupe.Key{Operation: "pay-out", ID: "1"} // A worker has this record.
+	shared := dedupe.Key{Operation: "pay-out", ID: "1"} // A handler uses this key before the producer does.
 	work := func(context.Context, *dedupe.Operation) (int, error) { return 0, nil }
 	_, err := dedupe.Do(t.Context(), client, shared, payout.Body, dedupe.AtLeastOnce(), work)
 	wantErr(t, cmp.Or(err, db.produce(client, shared, payout, true)), dedupe.ErrOperationNameShared)
 
-	// A terminated key sends nothing until an operator allows a retry. Its message is a large one.
+	// Nothing is sent for a terminated key until an operator allows a retry. This case also covers a large message.
 	stopped := dedupe.Key{Operation: key.Operation, ID: "stopped"}
 	large := dedupe.OutboxMessage{To: payout.To, Operation: "payout", Key: stopped.ID, Body: make([]byte, 90<<10)}
 	dedupetest.TerminateAsOperator(t, client, stopped)

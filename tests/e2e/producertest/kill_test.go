@@ -19,7 +19,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// envAddress makes a test play the process that is killed.
+// envAddress is the environment variable that passes the database address to a child process. When it is set, the test
+// acts as the producer to be killed.
 const envAddress = "PRODUCERTEST_ADDRESS"
 
 func reach(p killpoint.Point) {
@@ -36,7 +37,8 @@ func TestKilledOnDynamoDB(t *testing.T) {
 	}, func(t *testing.T, address string) database { return onDynamo(t, address, &http.Client{}) })
 }
 
-// survivesKills kills a producer at each point, and then its successor, which repeats the work and runs a relay.
+// survivesKills kills two producers in a row at each kill point; the second retries the work and runs a relay. It then
+// checks that the message is delivered if and only if the transaction committed.
 func survivesKills(
 	t *testing.T, create func() string, open func(*testing.T, string) database, more ...killpoint.Point,
 ) {
@@ -74,11 +76,11 @@ func victim(t *testing.T, db database) {
 		reach(killpoint.AfterOutboxSend)
 		return nil
 	})
-	wantErr(t, db.produce(client, key, payout, true), outbox.ErrDuplicate) // Only a successor lives to see this.
+	wantErr(t, db.produce(client, key, payout, true), outbox.ErrDuplicate) // The first process dies in produce.
 	wantErr(t, newRelay(t, client, 1).RunOnce(t.Context()), nil)
 }
 
-// kill runs a victim and returns what it has sent.
+// kill runs a producer in a child process that is killed at point, and returns the messages that it sent.
 func kill(t *testing.T, address string, point killpoint.Point) string {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), envAddress+"="+address, killpoint.Env+"="+point.String())

@@ -83,7 +83,7 @@ func TestUnsentMessageOutlivesTheWindow(t *testing.T) {
 
 const year = 365 * 24 * time.Hour
 
-// lastYear sets a client's clock back.
+// lastYear is a store that reports enough clock skew to set its client's clock back by a year.
 type lastYear struct{ *postgres.Store }
 
 func (l lastYear) Describe() store.Capabilities {
@@ -133,7 +133,7 @@ func TestHandlerCommitsRowResponseAndMessageAtOnce(t *testing.T) {
 	if !pgtest.QueryValue[bool](t, pgtest.OpenPool(t, pgxpool.New, address), oneCommit) {
 		t.Error("the row and the response come from different transactions")
 	}
-	db.want(t, b, 1, 0) // Nobody has sent it, as after a crash.
+	db.want(t, b, 1, 0) // The message is still unsent, as it would be after a crash.
 	wantErr(t, newRelay(t, client, 1).RunOnce(t.Context()), nil)
 	db.want(t, b, 1, 1)
 }

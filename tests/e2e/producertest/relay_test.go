@@ -34,7 +34,7 @@ func TestRelaySendsLeftoversWithoutAScan(t *testing.T) {
 		relay := newRelay(t, db.client(t, b.send), time.Minute)
 		go relay.Run(t.Context())
 		synctest.Wait()
-		db.want(t, b, 42, 0) // The producers may still be sending.
+		db.want(t, b, 42, 0) // The relay skips new messages, which their producers may still be sending.
 
 		server.ResetCalls()
 		time.Sleep(5 * time.Minute)

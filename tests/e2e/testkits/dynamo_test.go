@@ -21,7 +21,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// The handler writes one item in its transaction, and by mistake one outside. All runs share the tables and the key.
+// The handler writes one item inside its transaction and, by mistake, another outside it. All runs use the same tables
+// and the same key.
 func TestEveryCrashRepeatsOnlyAWriteOutsideTheTransaction(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
@@ -36,7 +37,7 @@ func TestEveryCrashRepeatsOnlyAWriteOutsideTheTransaction(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg := consumer.Config{
-		Operation: strings.Repeat("o", store.MaxScopeLength), // The test's prefix must fit before the longest name.
+		Operation: strings.Repeat("o", store.MaxScopeLength), // The test prefix must work even at the maximum length.
 		Store:     records, Recovery: dedupe.AtLeastOnce(), Dedupe: dedupe.Config{Transactional: true},
 		Handler: consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
 			item := map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: rand.Text()}}

@@ -1,4 +1,4 @@
-// These tests run the packages consumertest and localtest with real sources and stores, as a user's tests do.
+// These tests use the consumertest and localtest packages with real sources and stores, as a user's tests would.
 package testkits_test
 
 import (

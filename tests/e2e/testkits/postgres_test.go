@@ -24,12 +24,12 @@ import (
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
-// The runs of each test share one table of records and one key.
+// entryMessage is sent by every run, so all runs of a test use the same key in the same records table.
 var entryMessage = consumertest.Message("entry-1", struct{}{})
 
 const insertEntry = `INSERT INTO entries (key) VALUES ($1) RETURNING id`
 
-// A bank is a schema with the records and the application's table of entries.
+// A bank is a PostgreSQL schema that contains the records table and the application's entries table.
 type bank struct{ pool *pgxpool.Pool }
 
 func newBank(t *testing.T) bank {
@@ -46,7 +46,7 @@ type handler = func(context.Context, *dedupe.Operation) (int64, error)
 
 func succeed() error { return nil }
 
-// bookWithPgx returns a handler that inserts an entry, and calls then inside the transaction.
+// bookWithPgx returns a handler that inserts an entry and invokes the given callback, both inside the transaction.
 func bookWithPgx(then func() error) handler {
 	return func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 		return postgres.Tx(ctx, op, func(tx pgx.Tx) (id int64, err error) {
@@ -75,7 +75,7 @@ func (b bank) worker(h handler) consumer.Config {
 	}
 }
 
-// entriesAfter runs a message and its duplicate, and returns the ids of the entries that they have made.
+// entriesAfter runs a message and its duplicate, and returns the IDs of the entries that they created.
 func (b bank) entriesAfter(t *testing.T, w *consumertest.Worker, cfg consumer.Config) []string {
 	t.Helper()
 	pgtest.MustExec(t, b.pool, `DELETE FROM entries`)
@@ -135,7 +135,7 @@ func TestEveryCrashFindsAWriteOutsideTheTransaction(t *testing.T) {
 	}
 }
 
-// A step inside or after Tx crashes while the transaction is open.
+// A crash in a step that runs inside or after Tx happens while the transaction is still open.
 func TestEveryCrashInAStepRollsTheTransactionBack(t *testing.T) {
 	t.Parallel()
 	b := newBank(t)
@@ -157,7 +157,7 @@ func TestEveryCrashInAStepRollsTheTransactionBack(t *testing.T) {
 	}
 }
 
-// bookAndPay returns a handler that pays before, inside or after its call of Tx.
+// bookAndPay returns a handler that pays before, inside or after its call to Tx.
 func bookAndPay(place string, paid *[]string) handler {
 	return func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 		pay := func(here string) error {
@@ -189,7 +189,7 @@ func TestStacksKeepTheStoreAndShareNoRecords(t *testing.T) {
 		stack.UseConfiguredStore = true
 		stack.Send(entryMessage, entryMessage)
 		cfg := b.worker(bookWithPgx(succeed))
-		cfg.Workers = 1 // The duplicate is then replayed without a back-off.
+		cfg.Workers = 1 // With a single handler, the duplicate is skipped without having to back off.
 		stack.Run(cfg)
 		if got := pgtest.QueryValue[int](t, b.pool, `SELECT count(*) FROM entries`); got != want {
 			t.Errorf("got %d entries after %d stacks, want one for each", got, want)
