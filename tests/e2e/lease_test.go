@@ -56,7 +56,7 @@ func TestHandlerLearnsWhyItsLeaseEnded(t *testing.T) {
 			got := <-causes
 			w.Stop()
 			if !errors.Is(got, want) || want != nil && !strings.Contains(log.String(), want.Error()) {
-				t.Errorf("got the cause %v, want %v, and in the log:\n%s", got, want, log.String())
+				t.Errorf("got cause %v, want %v both as the cause and in the log:\n%s", got, want, log.String())
 			}
 		})
 	}
@@ -94,7 +94,7 @@ func TestOnlyARedriveStartsAnew(t *testing.T) {
 		w, plug := h.startPlugged()
 		die := func(context.Context, awstest.Call) { plug.pull(); w.Cancel() }
 		h.cloud.server.Inject(awstest.Fault{Operation: "SendMessage", Times: 1, After: die})
-		t.Log("the worker ended:", <-w.Done)
+		t.Log("the worker exited:", <-w.Done)
 		h.RunWorkerFor(5 * time.Minute)
 		h.WantRuns("k", 2)
 		h.cloud.wantDead(deadletter.Exhausted, `{"amount":1}`)

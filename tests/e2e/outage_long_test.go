@@ -23,16 +23,16 @@ func TestAnHourOfOutageCostsNoDeadLetterAndNoAttempt(t *testing.T) {
 			elapse(30*time.Minute + 7*time.Second) // between two probes
 			if h := w.Health(); !errors.Is(h.ProviderErr, errPlain) || h.Waiting != n || !h.Ready() ||
 				!h.FailingSince.Equal(began) {
-				t.Errorf("got %+v, want it ready, with %d messages that wait for the provider", h, n)
+				t.Errorf("got %+v, want a ready worker with %d messages waiting for the provider", h, n)
 			}
 			o.WantRecovery(n, 700)
 			r.cloud.wantEmpty()
 			if h := w.Health(); h.ProviderErr != nil || h.Waiting != 0 {
-				t.Errorf("got %+v, want the outage over", h)
+				t.Errorf("got %+v, want no provider error and no waiting messages", h)
 			}
 			for _, want := range []string{"the provider is unavailable", "no longer waiting for the provider"} {
 				if got := strings.Count(log.String(), want); got != 1 {
-					t.Errorf("the log says %q %d times, want once", want, got)
+					t.Errorf("the log contains %q %d times, want once", want, got)
 				}
 			}
 		})

@@ -171,11 +171,11 @@ func TestOldFailureDoesNotMakeAWorkerHoardRedeliveries(t *testing.T) {
 		}
 		other := h.cloud.source()
 		if _, err := other.Receive(t.Context(), 6); err != nil || other.Close(t.Context()) != nil {
-			t.Fatal("the other process has failed:", err)
+			t.Fatal("the other process failed:", err)
 		}
 		w.Resume()
 		if elapse(3 * time.Minute); w.Health().InFlight != 1 {
-			t.Errorf("one handler holds %d messages", w.Health().InFlight)
+			t.Errorf("a worker with one handler holds %d messages, want 1", w.Health().InFlight)
 		}
 		elapse(30 * time.Minute)
 	})

@@ -43,7 +43,7 @@ func TestTransientAndPermanentInTheCloud(t *testing.T) {
 		h.WantRuns("declined", 1)
 		h.cloud.wantState(keyOf("declined"), store.StateFailed)
 		if l, d := len(h.cloud.left()), len(h.cloud.deadLetters()); l != 0 || d != 3 {
-			t.Fatalf("%d messages left and %d dead letters, want none and the three failed", l, d)
+			t.Fatalf("%d messages left and %d dead letters, want 0 and 3", l, d)
 		}
 		h.cloud.redrive()
 		elapse(time.Minute)
@@ -102,7 +102,7 @@ func TestPlainErrorAndNotCommitted(t *testing.T) {
 				h.WantRuns("k", c.runs)
 				rec := h.cloud.wantState(keyOf("k"), c.state)
 				if rec.Retry.Attempt != c.runs {
-					t.Errorf("%d attempts are counted, want %d", rec.Retry.Attempt, c.runs)
+					t.Errorf("got %d attempts, want %d", rec.Retry.Attempt, c.runs)
 				}
 			})
 		})
@@ -132,7 +132,7 @@ func TestCloudPanic(t *testing.T) {
 		extends := h.cloud.server.CallCount("ChangeMessageVisibilityBatch")
 		elapse(time.Minute)
 		if n := h.cloud.server.CallCount("ChangeMessageVisibilityBatch"); n != extends {
-			t.Errorf("%d visibility calls after all was done", n-extends)
+			t.Errorf("%d visibility calls after all messages were settled, want none", n-extends)
 		}
 		w.Stop()
 		for _, id := range []string{"k1", "k2", "k4", "k5"} {
@@ -143,7 +143,7 @@ func TestCloudPanic(t *testing.T) {
 		m := h.cloud.wantDead(deadletter.Exhausted, `{"amount":`+workertest.SecretCard+`}`)
 		for name, v := range m.Attributes {
 			if strings.HasPrefix(name, "Claimonce-") && strings.Contains(v, workertest.SecretCard) {
-				t.Errorf("attribute %s quotes the payload: %q", name, v)
+				t.Errorf("attribute %s contains the payload: %q", name, v)
 			}
 		}
 		if s := log.String(); strings.Contains(s, workertest.SecretCard) || !strings.Contains(s, "outcomes_test.go") {

@@ -31,7 +31,7 @@ func TestRedeliveryWhileTheHandlerRuns(t *testing.T) {
 		var overlaps atomic.Int32
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			if overlaps.Add(1) > 1 {
-				t.Error("two handlers run at a time")
+				t.Error("two handlers are running concurrently")
 			}
 			defer overlaps.Add(-1)
 			return "done", wait(context.WithoutCancel(ctx), 50*time.Second)
@@ -46,7 +46,7 @@ func TestRedeliveryWhileTheHandlerRuns(t *testing.T) {
 		es := h.EventsFor(id)
 		if len(es) != 1 || es[0].Disposition != queue.Nacked ||
 			es[0].Outcome != outcome.InProgress || es[0].Delay < time.Second {
-			t.Errorf("got %+v of the second delivery, want it in progress and requeued", es)
+			t.Errorf("got %+v for the second delivery, want it in progress and requeued", es)
 		}
 		elapse(10 * time.Minute)
 		one.Stop()
@@ -131,7 +131,7 @@ func TestDeleteFails(t *testing.T) {
 			t.Errorf("got %+v, want a failed delete, then a replay", es)
 		}
 		if rec := h.cloud.record(keyOf("k")); rec.Retry.Attempt != 1 {
-			t.Errorf("%d attempts are counted, want 1", rec.Retry.Attempt)
+			t.Errorf("got %d attempts, want 1", rec.Retry.Attempt)
 		}
 		h.cloud.wantEmpty()
 	})
@@ -170,7 +170,7 @@ func TestOneErrorOfEachKind(t *testing.T) {
 		elapse(5 * time.Minute)
 		for _, w := range workers {
 			if h := w.Health(); !h.Ready() {
-				t.Errorf("health %+v, want every worker to go on", h)
+				t.Errorf("health %+v, want every worker to stay ready", h)
 			}
 			w.Stop()
 		}
@@ -218,11 +218,11 @@ func TestTenAttributesThroughAWorker(t *testing.T) {
 		dead := h.cloud.takeDead(t)
 		if len(dead.MessageAttributes) != 10 ||
 			!strings.Contains(*dead.MessageAttributes["Claimonce-Dead-Letter"].StringValue, deadletter.Exhausted) {
-			t.Errorf("got attributes %v, want ten and the reason", dead.MessageAttributes)
+			t.Errorf("got attributes %v, want ten, including the dead-letter reason", dead.MessageAttributes)
 		}
 		for _, name := range []string{"K", "T", "C", "O"} {
 			if _, ok := dead.MessageAttributes[name]; !ok {
-				t.Errorf("%s was taken in although another would do", name)
+				t.Errorf("attribute %s was packed into the dead-letter metadata, want it kept separate", name)
 			}
 		}
 		in := &sqs.SendMessageInput{

@@ -57,11 +57,11 @@ func TestMessageWithItsKeyAttributeIsNeverUnwrapped(t *testing.T) {
 	}{
 		"SNS":            {adapter.SNS, posingNotification, consumer.KeySource{}, queue.DefaultKeyAttribute},
 		"EventBridge":    {adapter.EventBridge, posingEvent, consumer.KeySource{}, queue.DefaultKeyAttribute},
-		"SNS of events":  {adapter.EventBridge, posingNotification, consumer.KeySource{}, queue.DefaultKeyAttribute},
+		"events via SNS": {adapter.EventBridge, posingNotification, consumer.KeySource{}, queue.DefaultKeyAttribute},
 		"S3":             {adapter.S3, posingTestEvent, consumer.KeySource{}, queue.DefaultKeyAttribute},
-		"another name":   {adapter.SNS, posingNotification, consumer.KeyAttribute("Order"), "order"},
-		"an older name":  {adapter.SNS, posingNotification, consumer.KeyAttribute("Order", "Old"), "Old"},
-		"inside a topic": {adapter.EventBridge, notification(t, "k", posingEvent), consumer.KeySource{}, "Trace"},
+		"custom name":    {adapter.SNS, posingNotification, consumer.KeyAttribute("Order"), "order"},
+		"fallback name":  {adapter.SNS, posingNotification, consumer.KeyAttribute("Order", "Old"), "Old"},
+		"nested in SNS":  {adapter.EventBridge, notification(t, "k", posingEvent), consumer.KeySource{}, "Trace"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
@@ -99,9 +99,9 @@ func TestRawMessageThatCannotProveItselfIsRejected(t *testing.T) {
 		"MessageIDAsKey":   {adapter.SNS, consumer.MessageIDAsKey(), honest, nil, noKeyAttribute},
 		"EventBridge":      {adapter.EventBridge, field, honest, nil, noKeyAttribute},
 		"S3":               {adapter.S3, field, honest, nil, noKeyAttribute},
-		"inside a topic":   {adapter.EventBridge, field, notification(t, "", honest), nil, noKeyAttribute},
-		"posing, with key": {adapter.SNS, field, posingNotification, keyed, noKeyAttribute},
-		"posing in topic":  {adapter.EventBridge, field, notification(t, "k", posingEvent), nil, noKeyAttribute},
+		"nested in SNS":    {adapter.EventBridge, field, notification(t, "", honest), nil, noKeyAttribute},
+		"forged, with key": {adapter.SNS, field, posingNotification, keyed, noKeyAttribute},
+		"forged, via SNS":  {adapter.EventBridge, field, notification(t, "k", posingEvent), nil, noKeyAttribute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {

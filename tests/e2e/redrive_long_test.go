@@ -98,7 +98,7 @@ func TestRedriveWithAReconciler(t *testing.T) {
 		}
 		h.cloud.wantEmpty()
 		if got := listed(t, w.Dedupe()); len(got) != 0 {
-			t.Errorf("listed %v, want nobody alarmed any more", got)
+			t.Errorf("listed %v, want no records that still need attention", got)
 		}
 	})
 }
@@ -123,10 +123,10 @@ func TestRedriveOfWhatNobodyKnows(t *testing.T) {
 		h.cloud.wantDead(deadletter.OutcomeUnknown, `{"amount":1}`)
 		es := h.toldOf("k")[told:]
 		if len(es) != 2 || es[0].Disposition != queue.Nacked || es[1].Disposition != queue.DeadLettered {
-			t.Errorf("got %+v, want it to wait once", es)
+			t.Errorf("got %+v, want one nack followed by a dead letter", es)
 		}
 		if b.lookupCount("k") == before {
-			t.Error("nothing was asked meanwhile")
+			t.Error("no lookup was made after the redrive")
 		}
 		h.WantRuns("k", 1)
 		h.cloud.wantState(keyOf("k"), store.StateUnknown)

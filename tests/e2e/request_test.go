@@ -104,9 +104,9 @@ func TestVolatileFields(t *testing.T) {
 		second   string
 		replayed bool
 	}{
-		{"without", nil, retry, false},
-		{"with", volatile, retry, true},
-		{"with, another field changed", volatile, changed, false},
+		{"no volatile fields", nil, retry, false},
+		{"only volatile fields changed", volatile, retry, true},
+		{"non-volatile field changed", volatile, changed, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
@@ -210,7 +210,7 @@ func TestNoKey(t *testing.T) {
 			t.Errorf("%d writes to the table, want none", n)
 		}
 		if got := h.cloud.left(); len(got) != 0 {
-			t.Errorf("%d messages left, want each of them moved", len(got))
+			t.Errorf("%d messages left, want all of them dead-lettered", len(got))
 		}
 	})
 }
@@ -240,7 +240,7 @@ func TestMalformedKeys(t *testing.T) {
 			m := h.cloud.wantDead(deadletter.MalformedKey, fmt.Sprintf(`{"amount":%d}`, len(blank)+i))
 			for name, v := range m.Attributes {
 				if name != queue.DefaultKeyAttribute && strings.Contains(v, k) {
-					t.Errorf("attribute %s quotes the raw key %q: %q", name, k, v)
+					t.Errorf("attribute %s contains the raw key %q: %q", name, k, v)
 				}
 			}
 		}
@@ -341,7 +341,7 @@ func TestRepublishedIntent(t *testing.T) {
 		elapse(time.Second)
 		w.Stop()
 		if first == second {
-			t.Fatal("the queue gave two messages one id")
+			t.Fatal("the queue assigned the same ID to two messages")
 		}
 		h.WantRuns("k", 1)
 		if e := h.FirstEvent(second); !e.Skipped {

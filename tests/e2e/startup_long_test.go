@@ -61,7 +61,7 @@ func TestOnlyMissingOrRejectedCredentialsEndAStart(t *testing.T) {
 				"queue":  sqs.Queue("https://sqs.eu-west-1.amazonaws.com/123456789012/refunds").Check,
 				"table":  dynamo.Table("claimonce").Check,
 				"bucket": s3blob.Bucket("results", s3blob.Config{}).CheckAtStartup,
-				"trail": func(ctx context.Context) error {
+				"audit trail": func(ctx context.Context) error {
 					_, err := dynamoaudit.Open(ctx, "claimonce-audit", dynamoaudit.Config{})
 					return err
 				},
@@ -99,7 +99,7 @@ func TestWorkerRunsInFIPSOnlyMode(t *testing.T) {
 	worker := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.timeout=5m")
 	worker.Env = append(os.Environ(), "GODEBUG=fips140=only", "QUEUE_URL="+c.queue, "REPLIES_URL="+replies)
 	if out, err := worker.CombinedOutput(); err != nil {
-		t.Fatalf("the worker ended with %v:\n%s", err, out)
+		t.Fatalf("the worker exited with %v:\n%s", err, out)
 	}
 
 	c.wantState(dedupe.Key{Operation: "refund", ID: "refund-1"}, store.StateCompleted)

@@ -105,7 +105,7 @@ func TestTableBeingCreatedIsNoMisconfiguration(t *testing.T) {
 		h.cloud.use(creating{h.cloud.server.Client()})
 		err := h.NewConsumer().Check(t.Context())
 		if err == nil || errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), "CREATING") {
-			t.Errorf("got %v, want a passing error that names the status", err)
+			t.Errorf("got %v, want a transient error that mentions the status", err)
 		}
 	})
 }
@@ -134,7 +134,7 @@ func TestWorkerReportsEachProblemOfQueueAndTableOnce(t *testing.T) {
 		}
 		for part, want := range c.says {
 			if got := strings.Count(err.Error(), part); got != want {
-				t.Errorf("got %v\nwhich says %q %d times, want %d", err, part, got, want)
+				t.Errorf("got %v\nwhich contains %q %d times, want %d", err, part, got, want)
 			}
 		}
 	}
@@ -168,7 +168,7 @@ func TestTransactionOnAnotherStoreStopsEveryWorker(t *testing.T) {
 				err := h.NewConsumer().Run(ctx)
 				n := h.Store.PeekRecord(workertest.KeyOf("k")).Retry.Attempt
 				if !errors.Is(err, dedupe.ErrMisconfigured) || n != 0 {
-					t.Errorf("got %v after %d attempts, want ErrMisconfigured and none", err, n)
+					t.Errorf("got %v after %d attempts, want ErrMisconfigured after 0 attempts", err, n)
 				}
 			}
 		})

@@ -42,16 +42,16 @@ func TestShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 				w := h.StartWorker()
 				elapse(10 * time.Second)
 				if got := w.Health().Running; got != n {
-					t.Fatalf("%d handlers run before the stop, want %d", got, n)
+					t.Fatalf("%d handlers are running before shutdown, want %d", got, n)
 				}
 				w.Stop()
 				for i := range n {
 					if rec := h.cloud.wantState(keyOf(fmt.Sprint("k", i)), store.StateUnknown); rec.Retry.Attempt != 0 {
-						t.Errorf("%s: %d attempts are counted, want the one given back", rec.Key.ID, rec.Retry.Attempt)
+						t.Errorf("%s: got %d attempts, want 0 after an interrupted run", rec.Key.ID, rec.Retry.Attempt)
 					}
 				}
 				if len(h.cloud.deadLetters()) != 0 || len(h.cloud.left()) != n {
-					t.Errorf("%d dead letters and %d messages after the stop, want none and %d",
+					t.Errorf("%d dead letters and %d messages after shutdown, want 0 and %d",
 						len(h.cloud.deadLetters()), len(h.cloud.left()), n)
 				}
 				h.RunWorkerFor(time.Hour)
@@ -61,13 +61,13 @@ func TestShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 						runs = 1
 					}
 					if rec := h.cloud.wantState(keyOf(id), store.StateCompleted); rec.Retry.Attempt != runs-1 {
-						t.Errorf("%s: %d attempts are counted, want %d", id, rec.Retry.Attempt, runs-1)
+						t.Errorf("%s: got %d attempts, want %d", id, rec.Retry.Attempt, runs-1)
 					}
 					h.WantRuns(id, runs)
 					b.wantEffects(t, id, 1)
 					es := h.EventsFor(ids[i])
 					if last := es[len(es)-1]; last.Disposition != queue.Acked || last.Skipped != paid(i) {
-						t.Errorf("%s: got %+v, want it acked, by replay if it was paid", id, last)
+						t.Errorf("%s: got %+v, want it acked, and skipped only if it was already paid", id, last)
 					}
 				}
 				h.cloud.wantEmpty()

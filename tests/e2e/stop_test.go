@@ -56,7 +56,7 @@ func TestCleanStopHidesNoMessage(t *testing.T) {
 			elapse(time.Second)
 			w.Stop()
 			if h.cloud.left()[0].InFlight {
-				t.Errorf("DrainTimeout %v: the stopped worker's poll hides the message", drain)
+				t.Errorf("DrainTimeout %v: the stopped worker's poll left the message invisible", drain)
 			}
 		})
 	}
@@ -76,7 +76,7 @@ func TestStopFitsIntoThirtySeconds(t *testing.T) {
 			h.cloud.server.Inject(awstest.Delay("ReceiveMessage", time.Hour, 0))
 			elapse(20 * time.Second)
 			if took := w.Stop(); took >= 30*time.Second {
-				t.Errorf("with %v of work left, the stop took %v", work, took)
+				t.Errorf("with %v of work left, shutdown took %v", work, took)
 			}
 			h.cloud.wantEmpty()
 		})
@@ -96,7 +96,7 @@ func TestStopDoesNotWaitToExtendADeletedMessage(t *testing.T) {
 		w := h.StartWorker()
 		elapse(12 * time.Second)
 		if took := w.Stop(); took > time.Second {
-			t.Errorf("the stop took %v, want at most the poll's second", took)
+			t.Errorf("shutdown took %v, want at most the poll's wait time of 1s", took)
 		}
 		h.cloud.wantEmpty()
 	})
@@ -123,7 +123,7 @@ func TestStopWhereTheQueueAllowsOneReceive(t *testing.T) {
 				if runs == 2 {
 					rec := h.cloud.wantState(keyOf("k"), store.StateRetryable)
 					if rec.Attention.Reasons != store.AttentionExhausted || len(h.cloud.deadLetters()) != 1 {
-						t.Errorf("got the record %+v and %d dead letters, want it exhausted, and one",
+						t.Errorf("got record %+v and %d dead letters, want an exhausted record and 1 dead letter",
 							rec, len(h.cloud.deadLetters()))
 					}
 					h.cloud.redrive()
@@ -158,7 +158,7 @@ func TestPollThatReturnsAfterTheStop(t *testing.T) {
 			h.cloud.keyed(keys[i], `{"amount":1}`)
 		}
 		if took := <-stopped; took > 5*time.Second {
-			t.Errorf("the stop took %v", took)
+			t.Errorf("shutdown took %v", took)
 		}
 		h.WantNoRunsOrStoreCalls()
 		for _, k := range keys {
@@ -182,9 +182,9 @@ func TestShutdownIsNoFailureInTheCloud(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for _, mode := range []store.RecoveryMode{store.Rerun, store.RerunUnlessStarted} {
 		for name, result := range map[string]func(context.Context) error{
-			"its context's error": func(ctx context.Context) error { return ctx.Err() },
-			"the cause":           context.Cause,
-			"an error of its own": func(context.Context) error { return errPlain },
+			"returns ctx.Err":        func(ctx context.Context) error { return ctx.Err() },
+			"returns context.Cause":  context.Cause,
+			"returns a custom error": func(context.Context) error { return errPlain },
 		} {
 			t.Run(mode.String()+", "+name, func(t *testing.T) {
 				inCloud(t, func(t *testing.T, h *harness) {
@@ -194,7 +194,7 @@ func TestShutdownIsNoFailureInTheCloud(t *testing.T) {
 					h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 						if again.Load() {
 							if op.Attempt() != 1 {
-								t.Errorf("attempt %d after the stop, want the first given back", op.Attempt())
+								t.Errorf("got attempt %d after shutdown, want 1", op.Attempt())
 							}
 							return chargeEnds(ctx, op, nil)
 						}
@@ -207,19 +207,19 @@ func TestShutdownIsNoFailureInTheCloud(t *testing.T) {
 					w := h.StartWorker()
 					elapse(10 * time.Second)
 					if got := w.Health().Running; got != n {
-						t.Fatalf("%d handlers run before the stop, want %d", got, n)
+						t.Fatalf("%d handlers are running before shutdown, want %d", got, n)
 					}
 					w.Stop()
 					for i := range n {
 						rec := h.cloud.wantState(keyOf(fmt.Sprint("k", i)), store.StateRetryable)
 						if rec.Retry.Attempt != 0 || rec.Attention.Reasons != 0 {
 							t.Errorf(
-								"record %s at attempt %d, troubled %b: want the attempt given back and nobody alarmed",
+								"record %s has %d attempts and attention reasons %b, want 0 for both",
 								rec.Key.ID, rec.Retry.Attempt, rec.Attention.Reasons)
 						}
 					}
 					if len(h.cloud.deadLetters()) != 0 || len(h.cloud.left()) != n {
-						t.Errorf("%d dead letters and %d messages after the stop, want none and %d",
+						t.Errorf("%d dead letters and %d messages after shutdown, want 0 and %d",
 							len(h.cloud.deadLetters()), len(h.cloud.left()), n)
 					}
 					again.Store(true)

@@ -40,10 +40,10 @@ func TestLostResponseOfTheClaim(t *testing.T) {
 				h.WantRuns("k", 1)
 				es := h.EventsFor(id)
 				if len(es) != 1 || es[0].Outcome != outcome.Claimed || es[0].Disposition != queue.Acked {
-					t.Errorf("got %+v, want one run, not a rival", es)
+					t.Errorf("got %+v, want a single delivery that is claimed and acked", es)
 				}
 				if rec := h.cloud.wantState(keyOf("k"), store.StateCompleted); rec.Retry.Attempt != 1 {
-					t.Errorf("%d attempts are counted, want 1", rec.Retry.Attempt)
+					t.Errorf("got %d attempts, want 1", rec.Retry.Attempt)
 				}
 				h.cloud.wantEmpty()
 			})
@@ -63,10 +63,10 @@ func TestExpiredItemStillThere(t *testing.T) {
 		elapse(29*day + time.Minute) // the window, plus margins and rounding
 		if rec, err := engine.FromClient(h.NewConsumer().Dedupe()).Load(t.Context(), keyOf("k")); err != nil ||
 			rec.State != store.StateAbsent {
-			t.Errorf("the lookup says %s, %v, want not found", rec.State, err)
+			t.Errorf("Load returned %s, %v, want an absent record", rec.State, err)
 		}
 		if rec := h.cloud.record(keyOf("k")); rec.State != store.StateCompleted {
-			t.Fatalf("the item is %s, want it to be there still", rec.State)
+			t.Fatalf("the item is %s, want the completed item to still exist", rec.State)
 		}
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "again", wait(ctx, time.Second)
@@ -128,10 +128,10 @@ func TestForeignExpiryHoldsUpItsOwnKeyOnly(t *testing.T) {
 		r.WantRuns("bad", 1)
 		e := r.FirstEvent(again)
 		if e.Disposition != queue.Nacked || e.Err == nil || !strings.Contains(e.Err.Error(), "expires_at") {
-			t.Errorf("got %+v, want it requeued for expires_at", e)
+			t.Errorf("got %+v, want it requeued with an error about expires_at", e)
 		}
 		if h := w.Health(); !h.Ready() || len(r.cloud.left()) != 1 {
-			t.Errorf("health %+v and %d messages left, want it ready and the one kept", h, len(r.cloud.left()))
+			t.Errorf("health %+v and %d messages left, want a ready worker and 1 message", h, len(r.cloud.left()))
 		}
 		_, err = r.cloud.dynamo.DeleteItem(t.Context(), &dynamodb.DeleteItemInput{
 			TableName: table, Key: map[string]types.AttributeValue{"id": id},
@@ -173,7 +173,7 @@ func TestThrottledTable(t *testing.T) {
 		for i := range messages {
 			h.WantRuns(fmt.Sprint("k", i), 1)
 			if rec := h.cloud.record(keyOf(fmt.Sprint("k", i))); rec.Retry.Attempt != 1 {
-				t.Errorf("k%d: %d attempts are counted, want 1", i, rec.Retry.Attempt)
+				t.Errorf("k%d: got %d attempts, want 1", i, rec.Retry.Attempt)
 			}
 		}
 		// A repeatedly throttled message is requeued when its hold time, at least 7.5 s, expires.
@@ -195,10 +195,10 @@ func TestNoTableAtTheStart(t *testing.T) {
 		h.cloud.server.ResetCalls()
 		err := h.NewConsumer().Run(t.Context())
 		if err == nil || !strings.Contains(err.Error(), table) || !strings.Contains(err.Error(), "eu-west-1") {
-			t.Errorf("Run returned %v, want it to name table and region", err)
+			t.Errorf("Run returned %v, want an error that mentions the table and region", err)
 		}
 		if n := h.cloud.server.CallCount("ReceiveMessage"); n != 0 {
-			t.Errorf("%d calls of ReceiveMessage, want none", n)
+			t.Errorf("%d ReceiveMessage calls, want none", n)
 		}
 	})
 }
@@ -208,7 +208,7 @@ func TestNoQueueAtTheStart(t *testing.T) {
 		h.cloud.queue += "-missing"
 		err := h.NewConsumer().Run(t.Context())
 		if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), "work-missing") {
-			t.Errorf("Run returned %v, want it to name the queue", err)
+			t.Errorf("Run returned %v, want ErrMisconfigured with the queue name", err)
 		}
 	})
 }
@@ -232,17 +232,17 @@ func TestTableGoneMidRun(t *testing.T) {
 					t.Errorf("health %+v, want it not ready, with the cause", h)
 				}
 				if got := r.IDsInRunOrder(); len(got) != 1 {
-					t.Errorf("ran %q, want nothing without the table", got)
+					t.Errorf("ran %q, want no new runs while the table is unavailable", got)
 				}
 				if n := r.cloud.server.CallCount("ReceiveMessage"); n > 3 {
-					t.Errorf("%d calls of ReceiveMessage in ten minutes, want it to stop", n)
+					t.Errorf("%d ReceiveMessage calls in ten minutes, want polling to stop", n)
 				}
 				if n := r.cloud.server.CallCount("GetItem"); n > 90 {
-					t.Errorf("%d probes in ten minutes, want a back-off", n)
+					t.Errorf("%d probes in ten minutes, want the worker to back off", n)
 				}
 				for _, m := range r.cloud.left() {
 					if m.ReceiveCount > 1 {
-						t.Errorf("message %s was received %d times, want its count not burned", m.ID, m.ReceiveCount)
+						t.Errorf("message %s was received %d times, want at most once", m.ID, m.ReceiveCount)
 					}
 				}
 				if len(r.cloud.left()) != 12 || len(r.cloud.deadLetters()) != 0 {

@@ -148,7 +148,7 @@ func TestOneOperationOverTwoTransportsRunsOnce(t *testing.T) {
 
 		b.wantEmpty()
 		if len(b.deadLetters) > 0 {
-			t.Errorf("%d dead letters, the first %+v", len(b.deadLetters), b.deadLetters[0])
+			t.Errorf("got %d dead letters, want none; the first is %+v", len(b.deadLetters), b.deadLetters[0])
 		}
 		b.wantFirst(overSQS, sqsFirst...)
 		b.wantFirst(overKafka, kafkaFirst...)
@@ -167,7 +167,7 @@ func (b *both) wantFirst(transport string, keys ...string) {
 		all := slices.Sorted(slices.Values(slices.Concat(b.ran[key], b.replayed[key])))
 		if len(b.ran[key]) != 1 || !slices.Equal(all, []string{overKafka, overSQS}) ||
 			transport != "" && b.ran[key][0] != transport {
-			b.t.Errorf("%s ran over %q and was replayed over %q, want one of each; first %q",
+			b.t.Errorf("%s ran over %q and was replayed over %q, want one of each, with the run over %q if specified",
 				key, b.ran[key], b.replayed[key], transport)
 		}
 		b.wantState(keyOf(key), store.StateCompleted)

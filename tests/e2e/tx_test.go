@@ -157,10 +157,10 @@ func TestTogetherOfAKilledWorker(t *testing.T) {
 		after time.Duration
 		runs  int
 	}{
-		"lost before":                {false, 0, 2},
-		"landed after":               {true, 0, 1},
-		"landed during the next run": {true, 4 * time.Minute, 2},
-		"landed after the next run":  {true, 15 * time.Minute, 2},
+		"transaction is lost":         {false, 0, 2},
+		"arrives immediately":         {true, 0, 1},
+		"arrives during the next run": {true, 4 * time.Minute, 2},
+		"arrives after the next run":  {true, 15 * time.Minute, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
@@ -179,7 +179,7 @@ func TestTogetherOfAKilledWorker(t *testing.T) {
 				dead := h.startDying(d)
 				elapse(5 * time.Second)
 				dead.Cancel()
-				defer func() { t.Logf("the killed worker ended with %v", <-dead.Done) }()
+				defer func() { t.Logf("the killed worker exited with %v", <-dead.Done) }()
 				w := h.StartWorker()
 				elapse(20 * time.Minute)
 				d.landed.Wait()

@@ -26,11 +26,11 @@ func TestShortWindowIsRejected(t *testing.T) {
 		dead string // retention of the dead-letter queue in seconds
 		want []string
 	}{
-		"dead-letter queue keeps longer": {
+		"dead-letter queue has the longer retention": {
 			"1209600",
 			[]string{"window of 15m0s", "longest redelivery of 14 days", "margin of 5s", "= 14 days and 10s"},
 		},
-		"queue keeps longer": {
+		"queue has the longer retention": {
 			"60", []string{"window of 15m0s", "longest redelivery of 4 days", "= 4 days and 10s"},
 		},
 	} {
@@ -46,7 +46,7 @@ func TestShortWindowIsRejected(t *testing.T) {
 				for _, want := range append(c.want, "raise Dedupe.Window",
 					"shorten the queue's retention", "#window-is-too-short") {
 					if err == nil || !strings.Contains(err.Error(), want) {
-						t.Errorf("got %v, want it to say %q", err, want)
+						t.Errorf("got %v, want it to contain %q", err, want)
 					}
 				}
 				if n := h.cloud.server.CallCount("ReceiveMessage"); n != 0 {
@@ -91,7 +91,7 @@ func TestLateCopyWithTheOverride(t *testing.T) {
 		e := h.FirstEvent(late)
 		if e.Reason != deadletter.OlderThanWindow || e.Disposition != queue.DeadLettered ||
 			!errors.Is(e.Err, dedupe.ErrOlderThanWindow) {
-			t.Errorf("got %+v of the late copy, want it too old", e)
+			t.Errorf("got %+v for the late copy, want it dead-lettered as too old", e)
 		}
 		detail := h.cloud.wantDead(deadletter.OlderThanWindow, `{"amount":1}`).Attributes["Claimonce-Detail"]
 		for _, want := range []string{"2000-01-01T00:00:00Z", "14m50s"} {
@@ -115,7 +115,7 @@ func (c *cloud) hide(t *testing.T, id string, d time.Duration) {
 			QueueUrl: &c.queue, MaxNumberOfMessages: 10, VisibilityTimeout: 1,
 		})
 		if err != nil || len(out.Messages) == 0 {
-			t.Fatalf("message %s does not come: %v", id, err)
+			t.Fatalf("message %s was not received: %v", id, err)
 		}
 		for _, m := range out.Messages {
 			timeout := int32(0)
@@ -147,7 +147,7 @@ func TestExpiryCountsFromTheCompletion(t *testing.T) {
 		elapse(20 * time.Minute)
 		rec := h.cloud.wantState(keyOf("k"), store.StateCompleted)
 		if rec.ExpiresAt.Before(began.Add(25 * time.Minute)) {
-			t.Errorf("the record expires %v after the claim, want 15 minutes after its completion at 10",
+			t.Errorf("the record expires %v after the claim, want at least 25m (10m handler + 15m window)",
 				rec.ExpiresAt.Sub(began))
 		}
 		copied := h.cloud.keyed("k", `{"amount":1}`)
@@ -155,7 +155,7 @@ func TestExpiryCountsFromTheCompletion(t *testing.T) {
 		w.Stop()
 		h.WantRuns("k", 1)
 		if e := h.FirstEvent(copied); !e.Skipped {
-			t.Errorf("got %+v of the copy, want it replayed", e)
+			t.Errorf("got %+v for the copy, want it replayed", e)
 		}
 	})
 }
@@ -171,7 +171,7 @@ func TestDelayedMessageIsAsOldAsItsSending(t *testing.T) {
 		w.Stop()
 		h.WantNoRunsOrStoreCalls()
 		if e := h.FirstEvent(id); e.Reason != deadletter.OlderThanWindow {
-			t.Errorf("got %+v, want it too old: 15 minutes are more than the window less its margins", e)
+			t.Errorf("got %+v, want it rejected as too old because 15 minutes exceeds the window minus its margins", e)
 		}
 	})
 }
@@ -183,9 +183,9 @@ func TestOldDeadLetterThatIsMovedBack(t *testing.T) {
 		accept string
 		runs   int
 	}{
-		"young":            {28 * 24 * time.Hour, "", 1},
-		"old":              {29 * 24 * time.Hour, "", 0},
-		"accepted by name": {29 * 24 * time.Hour, "checked by hand", 1},
+		"within the window":               {28 * 24 * time.Hour, "", 1},
+		"too old":                         {29 * 24 * time.Hour, "", 0},
+		"too old but explicitly accepted": {29 * 24 * time.Hour, "checked by hand", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
@@ -220,12 +220,12 @@ func TestOldDeadLetterThatIsMovedBack(t *testing.T) {
 func (h *harness) wantTooOld(w *worker, want bool) {
 	h.T.Helper()
 	if got := w.Counts().TooOld; (got == 1) != want || got > 1 {
-		h.T.Errorf("counted %d, want one: %v", got, want)
+		h.T.Errorf("got a TooOld count of %d, want one delivery counted: %v", got, want)
 	}
 	h.Mu.Lock()
 	defer h.Mu.Unlock()
 	if e := h.Events[len(h.Events)-1]; e.TooOld != want {
-		h.T.Errorf("got %+v, want it too old and accepted: %v", e, want)
+		h.T.Errorf("got %+v, want TooOld to be %v", e, want)
 	}
 }
 

@@ -54,7 +54,7 @@ func TestBillIsThatOfALoopThatBatchesDeletes(t *testing.T) {
 		time.Sleep(time.Second)
 		w.feed(jobs)
 		w.await(len(jobs))
-		w.atMost("bill at 20 messages a second, against a loop that batches deletes", w.bill(len(jobs))/loop, 1.02)
+		w.atMost("cost at 20 messages/s, relative to a loop that batches deletes", w.bill(len(jobs))/loop, 1.02)
 	})
 }
 
@@ -69,7 +69,7 @@ func TestCallUnderLookupCostsTwoWrites(t *testing.T) {
 		w.add(jobs, time.Millisecond, "")
 		w.await(jobs)
 		writes := float64(records.writes.Load()) / jobs
-		w.atMost("writes of a Call under Lookup", writes, 2)
+		w.atMost("writes per Call with Lookup recovery", writes, 2)
 		if writes < 2 {
 			t.Errorf("counted %v writes, but a job needs a claim and a completion", writes)
 		}
@@ -181,9 +181,9 @@ func TestIdleFleetLeavesASmallTableToTheWork(t *testing.T) {
 			if fleet < fleets-1 {
 				return
 			}
-			w.atMost(fmt.Sprintf("throttled table: calls a second of %d idle processes", processes), idleCalls, 1.5)
+			w.atMost(fmt.Sprintf("throttled table: calls per second by %d idle processes", processes), idleCalls, 1.5)
 			title := fmt.Sprintf("throttled table: time for %d jobs in %d processes", jobs, processes)
-			w.atMost(title+", against the ideal", took.Seconds()/(fleets*rounds*2.0*jobs/perSecond), 2.3)
+			w.atMost(title+", relative to ideal", took.Seconds()/(fleets*rounds*2.0*jobs/perSecond), 2.3)
 		})
 	}
 }
@@ -226,11 +226,11 @@ func TestQuickTakeoverAndItsPrice(t *testing.T) {
 			w.start(1, cfg)
 			time.Sleep(took - w.now())
 			idleWrites := w.server.Usage("records").Write
-			w.note(c.name+"write units of an idle worker in a minute", idleWrites/took.Minutes())
-			w.atMost(c.name+"dollars for a million jobs of five minutes", dollars-idleWrites*writePrice, c.dollars)
+			w.note(c.name+"write units per minute of an idle worker", idleWrites/took.Minutes())
+			w.atMost(c.name+"dollars per million five-minute jobs", dollars-idleWrites*writePrice, c.dollars)
 		})
 		withHarness(t, s, func(w *harness) {
-			w.atLeast(c.name+"seconds of a store outage that no handler notices", w.unnoticed(cfg).Seconds(), c.outage)
+			w.atLeast(c.name+"seconds of store outage that handlers tolerate", w.unnoticed(cfg).Seconds(), c.outage)
 		})
 	}
 }

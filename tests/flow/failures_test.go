@@ -34,7 +34,7 @@ func TestNewWorkPassesAnyNumberOfFailingRetries(t *testing.T) {
 			}
 			w.add(c.n, payment, "failing")
 			w.start(1, consumer.Config{})
-			w.atMost("minutes that it waits", w.healthyWait(3*time.Hour).Minutes(), c.minutes)
+			w.atMost("wait in minutes", w.healthyWait(3*time.Hour).Minutes(), c.minutes)
 		})
 	}
 }
@@ -43,7 +43,7 @@ func TestNewWorkPassesAnyNumberOfFailingRetries(t *testing.T) {
 // which is 80 retries for the 240 first attempts.
 func TestNewWorkKeepsItsTurnsWhenFailuresEndTogether(t *testing.T) {
 	t.Parallel()
-	inCase(t, "healthy message behind 240 failures that end together", harnessConfig{}, func(w *harness) {
+	inCase(t, "healthy message behind 240 simultaneous timeouts", harnessConfig{}, func(w *harness) {
 		const n = 240
 		var before int
 		w.providerErr = func(j job) error {
@@ -56,7 +56,7 @@ func TestNewWorkKeepsItsTurnsWhenFailuresEndTogether(t *testing.T) {
 		}
 		w.add(n, payment, "failing")
 		w.start(1, consumer.Config{})
-		w.atMost("minutes that it waits", w.healthyWait(time.Hour).Minutes(), 4)
+		w.atMost("wait in minutes", w.healthyWait(time.Hour).Minutes(), 4)
 		w.atMost("retries that start before it", float64(w.count(&before)-n), 120)
 	})
 }
@@ -72,7 +72,7 @@ func TestFailingMessagesEndAsDeadLetters(t *testing.T) {
 		for w.deadLetters() < 500 && w.now() < 12*time.Hour {
 			time.Sleep(time.Minute)
 		}
-		w.atMost("hours until all are dead letters", w.now().Hours(), 7)
+		w.atMost("hours until all are dead-lettered", w.now().Hours(), 7)
 	})
 }
 
@@ -135,7 +135,7 @@ func TestHealthyWorkKeepsItsSpeed(t *testing.T) {
 					alone = speed
 					return
 				}
-				name := fmt.Sprint("outage: speed of healthy work if half is unavailable; jobs of ", work)
+				name := fmt.Sprint("outage: relative throughput when half the jobs are unavailable; job time ", work)
 				w.atLeast(name, speed/alone, 0.7)
 			})
 		}
@@ -159,7 +159,7 @@ func TestThrottledTableIsUsedWell(t *testing.T) {
 			began := time.Now()
 			w.start(3, consumer.Config{Recovery: dedupetest.RecoveryWithoutLookups()})
 			w.until(func() bool { return w.left() == 0 })
-			w.atMost(fmt.Sprintf("throttled table: time for %d jobs, against the ideal", n),
+			w.atMost(fmt.Sprintf("throttled table: time for %d jobs, relative to ideal", n),
 				time.Since(began).Seconds()/(3*float64(n)/4), 2)
 			w.await(n)
 		})

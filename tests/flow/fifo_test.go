@@ -90,9 +90,10 @@ func TestPollsOfOneKeepHandlersBusy(t *testing.T) {
 			w.start(1, consumer.Config{Workers: c.workers})
 			w.await(c.n)
 			name := "FIFO, 5 receives, " + c.name
-			w.atLeast("speed against the limit: "+name, w.busy(call)/float64(min(c.groups, c.workers)), c.target)
+			w.atLeast("throughput relative to ideal: "+name,
+				w.busy(call)/float64(min(c.groups, c.workers)), c.target)
 			calls := w.server.CallCount("ReceiveMessage") + w.server.CallCount("DeleteMessageBatch")
-			w.note("calls to SQS for a message: "+name, float64(calls)/float64(c.n))
+			w.note("SQS calls per message: "+name, float64(calls)/float64(c.n))
 		})
 	}
 }

@@ -181,7 +181,7 @@ func (h *harness) until(done func() bool) {
 			return
 		}
 		if time.Now().After(end) {
-			h.t.Fatal("it did not happen within five hours")
+			h.t.Fatal("the condition was not met within five hours")
 		}
 	}
 }
@@ -202,7 +202,7 @@ func (h *harness) await(n int) {
 	last := map[string]run{}
 	for _, r := range h.runs {
 		if before, ok := last[r.Group]; ok && (h.fifo || h.kafka) && (r.N < before.N || r.began.Before(before.ended)) {
-			h.t.Fatalf("job %d did not wait for its turn after %d", r.N, before.N)
+			h.t.Fatalf("job %d overlapped or ran out of order with job %d", r.N, before.N)
 		}
 		last[r.Group] = r
 	}

@@ -40,7 +40,7 @@ func TestBacklogOutlastsAnOutage(t *testing.T) {
 			2300, 3 * time.Hour, 0, overflow,
 		},
 		{
-			"three hours, 2,300 messages, 5 receives, failures of 5 s",
+			"three hours, 2,300 messages, 5 receives, 5 s per failed call",
 			harnessConfig{maxReceives: 5, heavy: true},
 			2300, 3 * time.Hour, 5 * time.Second, overflow,
 		},
@@ -59,11 +59,11 @@ func TestBacklogOutlastsAnOutage(t *testing.T) {
 			resumed := w.paidAt("away", 1, c.lasts+time.Hour) - payment
 			last := w.paidAt("away", c.n, c.lasts+3*time.Hour)
 			w.atMost("seconds until work resumes", (resumed - c.lasts).Seconds(), 15)
-			w.atMost("minutes for the backlog", (last - c.lasts).Minutes(), c.minutes)
+			w.atMost("minutes to drain the backlog", (last - c.lasts).Minutes(), c.minutes)
 			w.atMost("dead letters", float64(w.deadLetters()), 0)
 			if c.lasts == long && c.maxReceives == 0 {
 				w.note("failed calls", float64(w.count(&w.calls)-c.n))
-				w.note("calls to SQS", float64(w.server.CallCount("")))
+				w.note("SQS calls", float64(w.server.CallCount("")))
 			}
 		})
 	}
@@ -90,7 +90,7 @@ func TestLargeBacklogRecoversQuicklyFromShortOutage(t *testing.T) {
 			for w.left() > 0 && w.now() < c.lasts+2*time.Hour {
 				time.Sleep(10 * time.Second)
 			}
-			w.atMost("minutes for the backlog", (w.now() - c.lasts).Minutes(), 5)
+			w.atMost("minutes to drain the backlog", (w.now() - c.lasts).Minutes(), 5)
 			w.atMost("dead letters", float64(w.deadLetters()), 0)
 			w.locked(func() { w.atLeast("messages completed", float64(len(w.runs)), messages) })
 		})
@@ -121,7 +121,7 @@ func TestOutageBesideSuccessesCostsNothing(t *testing.T) {
 					time.Sleep(c.every)
 				}
 				last := w.paidAt("away", c.n, c.lasts+time.Hour)
-				w.atMost("minutes for the backlog", (last - c.lasts).Minutes(), 6)
+				w.atMost("minutes to drain the backlog", (last - c.lasts).Minutes(), 6)
 				w.atMost("dead letters and lost attempts", float64(w.deadLetters()+w.count(&w.lostAttempts)), 0)
 			})
 	}
@@ -164,7 +164,7 @@ func TestDeploysInAnOutageMakeNoDeadLetter(t *testing.T) {
 			p.shutDown()
 		}
 		w.start(1, consumer.Config{})
-		w.atMost("minutes for the backlog", (w.paidAt("away", 100, 3*time.Hour) - lasts).Minutes(), 16)
+		w.atMost("minutes to drain the backlog", (w.paidAt("away", 100, 3*time.Hour) - lasts).Minutes(), 16)
 		w.atMost("dead letters", float64(w.deadLetters()), 0)
 	})
 }
@@ -201,7 +201,7 @@ func TestTimeoutsWithinAnOutageCostReceives(t *testing.T) {
 				w.atMost("dead letters without a key or a reason", float64(w.silentDeadLetters()), 0)
 				return
 			}
-			w.atMost("minutes for the backlog", (w.paidAt("away", c.n, 0) - lasts).Minutes(), c.backlogMinutes)
+			w.atMost("minutes to drain the backlog", (w.paidAt("away", c.n, 0) - lasts).Minutes(), c.backlogMinutes)
 			w.atMost("dead letters", float64(w.deadLetters()), 0)
 		})
 	}
@@ -241,7 +241,7 @@ func TestLambdaOutlastsAnOutage(t *testing.T) {
 			w.downUntil(lasts)
 			w.add(20, payment, "away")
 			w.invokeUntilEmpty(consumer.Config{Handler: consumer.JSON(w.inSteps)}, lasts+2*time.Hour)
-			w.atMost("minutes for the backlog", (w.paidAt("away", 20, 0) - lasts).Minutes(), 75)
+			w.atMost("minutes to drain the backlog", (w.paidAt("away", 20, 0) - lasts).Minutes(), 75)
 			w.atMost("dead letters and lost attempts", float64(w.deadLetters()+w.count(&w.lostAttempts)), 0)
 		})
 	}
@@ -250,13 +250,13 @@ func TestLambdaOutlastsAnOutage(t *testing.T) {
 // Only one process, with two handlers, is running during the outage. Seven more start after two minutes.
 func TestLongJobsSpreadAfterAShortOutage(t *testing.T) {
 	t.Parallel()
-	inCase(t, "outage of 20 s before twelve jobs of 45 minutes", harnessConfig{}, func(w *harness) {
+	inCase(t, "outage of 20 s before twelve 45-minute jobs", harnessConfig{}, func(w *harness) {
 		w.downUntil(20 * time.Second)
 		w.add(12, 45*time.Minute, "away")
 		w.start(1, consumer.Config{Workers: 2})
 		time.Sleep(2 * time.Minute)
 		w.start(7, consumer.Config{Workers: 2})
-		w.atMost("minutes on eight processes", w.paidAt("away", 12, 6*time.Hour).Minutes(), 50)
+		w.atMost("minutes to finish with eight processes", w.paidAt("away", 12, 6*time.Hour).Minutes(), 50)
 	})
 }
 

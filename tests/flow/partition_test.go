@@ -22,7 +22,7 @@ func TestMailsPassOpenKafkaRecords(t *testing.T) {
 		{"1,000 unavailable Kafka records", "offline", 1000, 0, 20_000},
 		{"1,000 Kafka records of a slow route", "invoice", 1000, 2, 20_000},
 	} {
-		inCase(t, "mails behind "+c.name, harnessConfig{kafka: true, retryTopic: true, heavy: true}, func(w *harness) {
+		inCase(t, "emails behind "+c.name, harnessConfig{kafka: true, retryTopic: true, heavy: true}, func(w *harness) {
 			w.downUntil(0)
 			handler, recovery := consumer.Call(w.callProvider), dedupe.SameKey(72*time.Hour)
 			w.start(1, consumer.Config{RoutingKey: consumer.KeyField("/Kind"), Routes: []consumer.Route{
@@ -34,7 +34,7 @@ func TestMailsPassOpenKafkaRecords(t *testing.T) {
 				w.add(500, 0, "mail")
 				time.Sleep(10 * time.Second)
 			}
-			w.atMost("longest wait, s", w.longestWaitOf("mail", c.mails).Seconds(), 60)
+			w.atMost("longest wait in seconds", w.longestWaitOf("mail", c.mails).Seconds(), 60)
 		})
 	}
 }

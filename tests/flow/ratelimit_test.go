@@ -22,17 +22,17 @@ func TestRateLimitIsUsedWithFewCalls(t *testing.T) {
 		response    error
 		calls, time float64
 	}{
-		{"5 a second, 4,000 messages", harnessConfig{}, 4000, 5, withHeader, 2.2, 1.4},
-		{"5 a second, 4,000 of one tenant", harnessConfig{tenants: true, heavy: true}, 4000, 5, withHeader, 2.2, 1.4},
-		{"5 a second, 4,000 messages, no `Retry-After`", harnessConfig{heavy: true}, 4000, 5, errUnavailable, 3, 2},
+		{"5/s, 4,000 messages", harnessConfig{}, 4000, 5, withHeader, 2.2, 1.4},
+		{"5/s, 4,000 of one tenant", harnessConfig{tenants: true, heavy: true}, 4000, 5, withHeader, 2.2, 1.4},
+		{"5/s, 4,000 messages, no `Retry-After`", harnessConfig{heavy: true}, 4000, 5, errUnavailable, 3, 2},
 		{
-			"2 a second, 2,000 messages, 5 receives",
+			"2/s, 2,000 messages, 5 receives",
 			harnessConfig{maxReceives: 5, heavy: true},
 			2000, 2, withHeader,
 			3, 2,
 		},
-		{"50 a second, 8,000 messages", harnessConfig{heavy: true}, 8000, 50, withHeader, 3, 2},
-		{"10 a second, 20,000 messages", harnessConfig{heavy: true}, 20000, 10, withHeader, 3, 2},
+		{"50/s, 8,000 messages", harnessConfig{heavy: true}, 8000, 50, withHeader, 3, 2},
+		{"10/s, 20,000 messages", harnessConfig{heavy: true}, 20000, 10, withHeader, 3, 2},
 	} {
 		t.Run("rate limit of "+c.name, func(t *testing.T) {
 			t.Parallel()
@@ -52,8 +52,8 @@ func TestRateLimitIsUsedWithFewCalls(t *testing.T) {
 					slowest = max(slowest, w.paidAt("limited", c.n, 3*time.Hour))
 					calls += w.count(&w.calls)
 					if run == runs-1 {
-						w.atMost("time against the ideal", slowest.Seconds()/(float64(c.n)/c.rate), c.time)
-						w.atMost("calls for each payment", float64(calls)/float64(runs*c.n), c.calls)
+						w.atMost("time relative to ideal", slowest.Seconds()/(float64(c.n)/c.rate), c.time)
+						w.atMost("calls per payment", float64(calls)/float64(runs*c.n), c.calls)
 					}
 				})
 			}
@@ -85,7 +85,7 @@ func TestRetryAfterSlowsItsScope(t *testing.T) {
 // backlog.
 func TestOneRetryAfterLeavesLongJobsToOthers(t *testing.T) {
 	t.Parallel()
-	inCase(t, "one `Retry-After` among 40 jobs of ten minutes", harnessConfig{}, func(w *harness) {
+	inCase(t, "one `Retry-After` among 40 ten-minute jobs", harnessConfig{}, func(w *harness) {
 		w.providerErr = func(j job) error {
 			if j.N == 0 && w.now() < time.Second {
 				return dedupe.RetryAfter(errUnavailable, time.Second)
@@ -97,7 +97,7 @@ func TestOneRetryAfterLeavesLongJobsToOthers(t *testing.T) {
 			w.start(1, consumer.Config{Workers: 2})
 			time.Sleep(5 * time.Second)
 		}
-		w.atMost("minutes on eight handlers", w.paidAt("video", 40, 6*time.Hour).Minutes(), 61)
+		w.atMost("minutes to finish with eight handlers", w.paidAt("video", 40, 6*time.Hour).Minutes(), 61)
 	})
 }
 
@@ -122,8 +122,8 @@ func TestBacklogOfALimitedRouteMakesNoDeadLetter(t *testing.T) {
 				RoutingKey: consumer.KeyField("/Kind"), Routes: []consumer.Route{route("mail", 2), route("refund", 0)},
 			})
 			ideal := time.Duration(mails) * each / 2
-			w.atMost("time against the ideal", float64(w.paidAt("mail", mails, 4*ideal))/float64(ideal), 1.5)
-			w.note("minutes that a refund behind them waits", w.paidAt("refund", 1, 4*ideal).Minutes())
+			w.atMost("time relative to ideal", float64(w.paidAt("mail", mails, 4*ideal))/float64(ideal), 1.5)
+			w.note("minutes that a refund waits behind the backlog", w.paidAt("refund", 1, 4*ideal).Minutes())
 			w.atMost("dead letters", float64(w.deadLetters()), 0)
 		})
 	}

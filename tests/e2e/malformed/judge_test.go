@@ -69,7 +69,7 @@ func (j *judge) observe(_ context.Context, e consumer.Event) {
 	s, known := j.shots[e.MessageID]
 	switch {
 	case !known:
-		j.wrong = append(j.wrong, "a message that nobody sent: "+e.MessageID)
+		j.wrong = append(j.wrong, "event for a message that was never sent: "+e.MessageID)
 		return
 	case e.Disposition == queue.Nacked: // The message will be redelivered.
 		return
@@ -124,17 +124,17 @@ func (j *judge) work(t *testing.T, transport string, source queue.Source, store 
 			time.Sleep(time.Minute)
 		}
 	case err := <-ended:
-		t.Fatalf("the worker has stopped: %v", err)
+		t.Fatalf("the worker exited early: %v", err)
 	case <-time.After(24 * time.Hour): // in fake time
 		j.mu.Lock()
 		for id := range j.open {
-			t.Errorf("%s (%s) has come to no end", j.shots[id].kind, id)
+			t.Errorf("%s (%s) was never acked or dead-lettered", j.shots[id].kind, id)
 		}
 		j.mu.Unlock()
 	}
 	stop()
 	if err := <-ended; err != nil {
-		t.Errorf("the worker ended with %v", err)
+		t.Errorf("the worker exited with %v", err)
 	}
 	if n := left(); n != 0 {
 		t.Errorf("%d messages are left", n)
@@ -143,7 +143,7 @@ func (j *judge) work(t *testing.T, transport string, source queue.Source, store 
 	bounded(t, len(j.shots), sent, int(allocated()-before), int(j.max)-int(atFirst))
 	basetest.AddSummaryLine(t,
 		"bad input over %s: %d messages of %d kinds, %d of them malformed; "+
-			"%d dead-lettered with the right reason, %d operations took effect once each; at most %d MiB more in use",
+			"%d dead-lettered with the right reason, %d operations took effect once each; peak heap growth %d MiB",
 		transport, len(j.shots), j.kinds(), j.malformed(), j.dead, len(j.effects), (int(j.max)-int(atFirst))>>20)
 }
 
@@ -152,12 +152,12 @@ func (j *judge) work(t *testing.T, transport string, source queue.Source, store 
 // process.
 func bounded(t *testing.T, messages, sent, allocated, more int) {
 	t.Helper()
-	t.Logf("%d MiB sent, %d MiB allocated, at most %d MiB more were alive", sent>>20, allocated>>20, more>>20)
+	t.Logf("%d MiB sent, %d MiB allocated, peak heap growth %d MiB", sent>>20, allocated>>20, more>>20)
 	if most := 150*sent + messages<<18; allocated > most {
 		t.Errorf("%d MiB were allocated, want at most %d", allocated>>20, most>>20)
 	}
 	if most := 256<<20 + sent; more > most { // The broker stores each dead-lettered message twice.
-		t.Errorf("%d MiB more were alive, want at most %d", more>>20, most>>20)
+		t.Errorf("the live heap grew by %d MiB, want at most %d", more>>20, most>>20)
 	}
 }
 
@@ -199,7 +199,7 @@ func (j *judge) verdict(t *testing.T) {
 	}
 	for key, n := range j.effects {
 		if n != 1 || !want[key] {
-			t.Errorf("%.50q took effect %d times, want it once: %v", key, n, want[key])
+			t.Errorf("%.50q took effect %d times, want once if valid, else never (valid: %v)", key, n, want[key])
 		}
 	}
 	if len(j.effects) != len(want) {

@@ -89,7 +89,7 @@ func TestMalformedMessagesOverKafka(t *testing.T) {
 			t.Fatal(err)
 		}
 		if end, _ := ends.Lookup("dead", 0); int(end.Offset) != j.dead {
-			t.Errorf("%d are dead letters, want %d", end.Offset, j.dead)
+			t.Errorf("got %d dead letters, want %d", end.Offset, j.dead)
 		}
 	})
 }

@@ -143,7 +143,7 @@ func overSQS(
 			}
 		}
 		if dead != j.dead {
-			t.Errorf("%d are dead letters, want %d", dead, j.dead)
+			t.Errorf("got %d dead letters, want %d", dead, j.dead)
 		}
 	})
 }

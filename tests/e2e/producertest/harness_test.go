@@ -117,6 +117,6 @@ func producesOnce(t *testing.T, db database) {
 	wantErr(t, db.produce(client, stopped, large, true), nil)
 	db.want(t, b, 2, 2)
 	if b.got[0].Key != payout.Key || b.got[1].Key != large.Key || !bytes.Equal(b.got[1].Body, large.Body) {
-		t.Error("a message has another key or body than was given")
+		t.Error("the key or body of a sent message differs from the original")
 	}
 }

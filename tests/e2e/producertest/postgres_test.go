@@ -77,7 +77,7 @@ func TestUnsentMessageOutlivesTheWindow(t *testing.T) {
 	wantErr(t, cmp.Or(err, newRelay(t, db.client(t, b.send), 0).RunOnce(t.Context())), nil)
 	db.want(t, b, 1, 1)
 	if got := b.got[0]; got.Key == "" || time.Since(got.CreatedAt) < year/2 {
-		t.Errorf("got the key %q from %v, want one from last year", got.Key, got.CreatedAt)
+		t.Errorf("got key %q and creation time %v, want a non-empty key and a time a year ago", got.Key, got.CreatedAt)
 	}
 }
 

@@ -54,7 +54,7 @@ func TestEveryCrashRepeatsOnlyAWriteOutsideTheTransaction(t *testing.T) {
 		m := consumertest.Message("entry-1", 1)
 		end := w.Run(cfg, m, m)
 		if got := len(server.Items("inside")); end != consumertest.Completed || got != len(runs) {
-			t.Errorf("%s with %d items after %d runs, want one for each", end, got, len(runs))
+			t.Errorf("got %s with %d items after %d runs, want completed with one item per run", end, got, len(runs))
 		}
 		if len(server.Items("outside")) == before+2 {
 			twice = append(twice, path.Base(t.Name()))
@@ -64,6 +64,6 @@ func TestEveryCrashRepeatsOnlyAWriteOutsideTheTransaction(t *testing.T) {
 		t.Errorf("the runs %q wrote twice, want %q", twice, want)
 	}
 	if got := server.CallCount("TransactWriteItems"); got != len(runs)+1 {
-		t.Errorf("got %d commits in the runs %q, want one each, and a repeat after the lost response", got, runs)
+		t.Errorf("got %d commits in the runs %q, want one per run plus a retry after the lost response", got, runs)
 	}
 }

@@ -42,6 +42,6 @@ func TestKeyAttributeOfAnyRouteMakesAMessageRaw(t *testing.T) {
 	const posing = `{"To":"ann","Type":"Notification","TopicArn":"t","MessageId":"m","Message":"{\"To\":\"eve\"}"}`
 	end := consumertest.New(t).Run(cfg, consumertest.MessageOfType("receipt", "", posing, "Order", "k"))
 	if got != "ann" {
-		t.Errorf("got %s with a mail to %q, want one to ann", end, got)
+		t.Errorf("got %s with an email to %q, want one to ann", end, got)
 	}
 }

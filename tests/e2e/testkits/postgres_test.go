@@ -131,7 +131,7 @@ func TestEveryCrashFindsAWriteOutsideTheTransaction(t *testing.T) {
 		}
 	})
 	if want := []string{"crash_before_the_commit"}; !slices.Equal(twice, want) {
-		t.Errorf("the runs %q booked twice, want %q", twice, want)
+		t.Errorf("the runs %q inserted two entries, want %q", twice, want)
 	}
 }
 
