@@ -176,7 +176,7 @@ func TestClaimNeverReplacesAForeignItemWithItsID(t *testing.T) {
 			t.Errorf("got %v, want ErrCorrupt only if the item has the record's whole primary key", err)
 		}
 		h.addIndex(t)
-		if _, err := h.store.Inspect(t.Context()); err != nil { // Inspect's probe also shares an id with a foreign item.
+		if _, err := h.store.Inspect(t.Context()); err != nil { // Inspect also probes the id of a foreign item.
 			t.Error(err)
 		}
 	})
