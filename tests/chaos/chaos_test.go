@@ -14,7 +14,7 @@ import (
 func TestVerdictWaitsForAnUnknownOutcomeInAnyShard(t *testing.T) {
 	t.Parallel()
 	timeOut := func(context.Context, *dedupe.Operation) (int, error) { return 0, errors.New("timeout") }
-	for _, id := range []string{"a", "b", "c"} { // The key decides the shard, and "b" is not in the first one.
+	for _, id := range []string{"a", "b", "c"} { // Records are sharded by key, and "b" is not in the first shard.
 		synctest.Test(t, func(t *testing.T) {
 			s := testbed{store: emptyTable(t)}
 			if !s.isAttentionIndexEmpty(t.Context()) {

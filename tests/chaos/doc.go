@@ -1,38 +1,37 @@
-// Command chaos injects every kind of fault into real worker processes, and counts the effects.
+// Command chaos runs real worker processes under a wide range of faults and checks that no payment is lost or repeated.
 //
-// Workers read SQS and Kafka and keep their records in one DynamoDB table. Meanwhile:
-//   - Workers are killed with SIGKILL, paused with SIGSTOP beyond their leases, and restarted.
-//   - A proxy for SQS and DynamoDB drops responses to applied calls, cuts connections, delays and throttles.
+// Workers consume from SQS and Kafka and keep their records in one DynamoDB table. While they run:
+//   - Workers are killed with SIGKILL, paused with SIGSTOP until their leases expire, and restarted.
+//   - Proxies for SQS and DynamoDB drop responses to applied calls, cut connections, and delay or throttle calls.
 //   - Connections to Kafka are cut.
-//   - Producers resend unacknowledged messages, and send some once more later.
+//   - Producers resend unacknowledged messages, and also send delayed duplicates of some messages.
 //
-// Each worker has three routes, each a handler for one type of message: refunds, charges and payouts. Two keys in three
-// are sent to more than one route, and half of those with the same body. So only the route tells these operations
-// apart.
+// Each worker has three routes, one per message type: refunds, charges and payouts. Two thirds of the keys are sent to
+// more than one route. Half of those also use the same body, so that only the route distinguishes the operations.
 //
-// A payment provider runs as its own process and pays as often as it is asked. Effects are counted from its journal.
-// Many refunds and charges have two steps, a hold that reserves the amount, and then the payment. Each step's effects
-// are counted separately. A payout is a consumer.Call, a handler that is a single provider call, so a reconciler that
-// finds the payment can complete it.
+// The payment provider runs as a separate process and by default executes every request, even a duplicate. Effects are
+// counted per step from its journal. Many refunds and charges have two steps: a hold that reserves the amount, followed
+// by the payment. A payout is a consumer.Call (a handler that consists of a single provider call), so a reconciler that
+// finds the payment can complete the operation.
 //
 // With -calls, each operation has one step, and most workers run every route as a Call. The others run handlers with
 // steps, as in a rolling deploy, so both kinds resume each other's records.
 //
-// At the end, the chaos test compares the provider's statement for each route with the records, and must find no
-// difference. It then injects five bugs into the same table, and must find each: a swallowed error, an SDK's retry, a
-// wrong decline, a lost record and a wrong "not found".
+// At the end, the test compares the provider's statement for each route with the records and expects them to match. It
+// then injects five bugs into the same table and expects the comparison to detect each one: a swallowed error, a hidden
+// SDK retry, a false decline, a lost record and a false "not found".
 //
 // Three flags show that the chaos test can fail:
-//   - -planted lets workers run every delivery, which causes double effects.
-//   - -misrouted gives the charges to the route of refunds, which loses them.
-//   - -pause 60s breaks the one assumption for a provider without keys: that no pause outlasts the maximum latency.
+//   - -planted makes workers process every delivery, which causes duplicate effects.
+//   - -misrouted sends charges to the refund route, so the charges are lost.
+//   - -pause 60s lets pauses exceed the maximum latency, which is unsafe with a provider that ignores keys.
 //
-// make chaos starts the third-party servers and then this program. A seed fixes the random choices, but not the
-// timing of the processes. This run has over 1,000 kills, and saves its output in tests/runs:
+// "make chaos" starts the third-party servers and then runs this program. The seed determines the random choices, but
+// not process timing. The following command kills workers more than 1,000 times and saves its output in tests/runs:
 //
 //	make chaos ARGS="-own -operations 100000 -duration 20m -workers 8 -trouble 700ms" |
 //	  tee tests/runs/$(date -u +%F)-chaos.txt
 //
-// Read chaos.go first. producer.go makes the operations, routes.go and worker.go run them, supervisor.go and the
-// proxies inject the faults, and verdict.go and statement.go judge the outcome.
+// Start reading at chaos.go. producer.go generates the operations, routes.go and worker.go process them, supervisor.go
+// and the proxies inject the faults, and verdict.go and statement.go verify the outcome.
 package main

@@ -12,8 +12,8 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
-// A kafkaProxy cuts connections to Kafka. Before half of the cuts it drops the broker's responses for a while,
-// so senders miss that their requests were accepted.
+// A kafkaProxy forwards connections to Kafka and closes them at random. Half of the time, it first drops the broker's
+// responses for a while, so that the client never learns that its requests were accepted.
 type kafkaProxy struct {
 	listener net.Listener
 	target   string
@@ -86,7 +86,7 @@ func (c *proxiedKafkaConn) close() {
 	_ = c.broker.Close()
 }
 
-// Write passes a response on, or swallows it.
+// Write forwards the broker's response to the client, or discards it if dropResponses is set.
 func (c *proxiedKafkaConn) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	mute := c.dropResponses
@@ -97,7 +97,7 @@ func (c *proxiedKafkaConn) Write(b []byte) (int, error) {
 	return c.client.Write(b)
 }
 
-// cutConnections keeps cutting connections until ctx ends.
+// cutConnections closes a random connection at random intervals until ctx is done.
 func (p *kafkaProxy) cutConnections(ctx context.Context, rng *rand.Rand) {
 	for backoff.Sleep(ctx, time.Duration(500+rng.IntN(3000))*time.Millisecond) {
 		which := rng.Float64()

@@ -78,13 +78,13 @@ func formatTable(r runResult) string {
 	return b.String()
 }
 
-// appendToSummaryFile adds a line to the table that make exhaustive shows at its end.
+// appendToSummaryFile adds a line to the summary that "make exhaustive" prints when it finishes.
 func (o options) appendToSummaryFile(r runResult) error {
 	path := os.Getenv("CLAIMONCE_SUMMARY_TABLE")
 	if path == "" {
 		return nil
 	}
-	f, err := os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600) //nolint:gosec // the file that CI names
+	f, err := os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600) //nolint:gosec // the path comes from CI
 	if err != nil {
 		return err
 	}

@@ -20,52 +20,52 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// An operationMessage asks for an operation, on one transport.
+// An operationMessage is a message that requests an operation, to be sent over either SQS or Kafka.
 type operationMessage struct {
 	key   dedupe.Key
 	body  string
 	kafka bool
-	dueAt time.Time // of a copy: not sent before this
+	dueAt time.Time // earliest time to send a delayed duplicate
 }
 
-// A producer generates the chaos test's payment requests, with deliberate duplicates. Each is for one route, the
-// workers' handler for refunds, charges or payouts. Some ask for a hold, which reserves the amount first. The producer
-// sends each message until the broker has accepted it.
+// A producer generates the chaos test's payment requests, including deliberate duplicates. Each request is a refund, a
+// charge or a payout, and some include a hold that reserves the amount first. The producer retries each message until
+// the broker accepts it.
 //
-// Every operation that it makes is in orders, which the final check (the verdict) takes as the truth. All messages of
-// one operation have the same body. One goroutine uses the producer, except that the batches of a send count their
-// retries in parallel.
+// Every generated operation is recorded in orders, the source of truth for the final verdict. All messages for an
+// operation have the same body. Only the retry counter is safe for concurrent use, because batches are sent in
+// parallel.
 type producer struct {
-	name    string // begins each key
+	name    string // key prefix
 	queue   string // URL
 	sqs     *awssqs.Client
 	kafka   *kgo.Client
 	rng     *rand.Rand
-	oneStep bool // No operation has a hold, because a consumer.Call, which makes only one call, may get it.
+	oneStep bool // Omit holds, because any operation may be handled by a single-step consumer.Call.
 
 	orders map[dedupe.Key]expectedOperation
-	copies []operationMessage // to be resent later, as a restarted producer would
+	copies []operationMessage // delayed duplicates, which simulate a producer resending after a restart
 
-	// The rest are counts for the result.
+	// The remaining fields are counters for the final report.
 	keys           int
-	sharedKey      int // operations whose key another route has too
-	sameBody       int // the part of sharedKey whose bodies are equal too
-	bothTransports int // operations that go over both transports
+	sharedKey      int // operations that share their key with an operation on another route
+	sameBody       int // operations that share both their key and their body
+	bothTransports int // operations sent over both SQS and Kafka
 	messages       int
-	records        int // the part of messages that goes to Kafka
+	records        int // messages sent to Kafka
 
-	mu           sync.Mutex // guards retried
-	retriedCalls int        // calls that brought no response, and were sent again
+	mu           sync.Mutex // guards retriedCalls
+	retriedCalls int        // unacknowledged sends that were retried
 }
 
-// oneIn is true once in n times.
+// oneIn returns true with probability 1/n.
 func (p *producer) oneIn(n int) bool { return p.rng.IntN(n) == 0 }
 
-// nextOperations makes a key, and up to limit operations that share it. It returns the messages to send now.
+// nextOperations generates a key and up to limit operations that share it. It returns the messages to send now.
 //
-// A key goes to one, two or all routes. So a message that takes a wrong route either passes for a duplicate and is
-// lost, or has an effect that nobody has asked for. With equal bodies, not even the record's hash of the request could
-// reveal the mix-up.
+// Each key is used on one, two or all three routes, so a misrouted message is either mistaken for a duplicate and lost,
+// or causes an unexpected effect. When the bodies are identical too, not even the request hash in the record can reveal
+// the mix-up.
 func (p *producer) nextOperations(now time.Time, limit int) []operationMessage {
 	p.keys++
 	id := fmt.Sprintf("%s-%d", p.name, p.keys)
@@ -97,7 +97,7 @@ func (p *producer) nextOperations(now time.Time, limit int) []operationMessage {
 	return all
 }
 
-// newRandomRequest draws a request, and returns it with what the verdict must know about it.
+// newRandomRequest generates a random request and returns its expected outcome and its message body.
 func (p *producer) newRandomRequest(id string, mayHold bool) (o expectedOperation, body string) {
 	const maxAmount, maxWorkMillis = 500, 400
 	word := p.pickProviderFault()
@@ -120,7 +120,8 @@ func (p *producer) newRandomRequest(id string, mayHold bool) (o expectedOperatio
 		id, word, hold, o.amount, before, after)
 }
 
-// pickProviderFault picks the part of a reference that makes the provider fail: see fakebank.Payment.
+// pickProviderFault picks a keyword for the payment reference that tells the provider how to fail, if at all. See
+// fakebank.Payment.
 func (p *producer) pickProviderFault() string {
 	switch perMille := p.rng.IntN(1000); {
 	case perMille < 5:
@@ -137,8 +138,8 @@ func (p *producer) pickProviderFault() string {
 	return "ok"
 }
 
-// maybeDuplicate returns the messages to send now. One message in ten also goes over the other transport at once.
-// Another one in ten is sent again within a minute, over either transport.
+// maybeDuplicate randomly duplicates m and returns the messages to send now. 10% of messages are sent over both
+// transports at once, and another 10% are resent within a minute over a random transport.
 func (p *producer) maybeDuplicate(m operationMessage, now time.Time) []operationMessage {
 	duplicate := m
 	switch percent := p.rng.IntN(100); {
@@ -157,7 +158,7 @@ func (p *producer) maybeDuplicate(m operationMessage, now time.Time) []operation
 	return []operationMessage{m}
 }
 
-// takeDueDuplicates takes the copies whose time has come; all of them at the end.
+// takeDueDuplicates removes and returns the delayed duplicates that are due, or all of them if end is true.
 func (p *producer) takeDueDuplicates(now time.Time, end bool) (due []operationMessage) {
 	var rest []operationMessage
 	for _, m := range p.copies {
@@ -173,7 +174,7 @@ func (p *producer) takeDueDuplicates(now time.Time, end bool) (due []operationMe
 
 const sqsBatchSize = 10
 
-// send returns when each message was accepted, or ctx has ended.
+// send sends the messages and blocks until all of them have been accepted or ctx is done.
 func (p *producer) send(ctx context.Context, all []operationMessage) error {
 	var records []*kgo.Record
 	var entries []types.SendMessageBatchRequestEntry
@@ -204,7 +205,8 @@ func (m operationMessage) attributes(now time.Time) map[string]string {
 	}
 }
 
-// kafkaRecord leaves the route out of the record's key, so that operations with one key meet in one partition.
+// kafkaRecord converts m to a Kafka record. The record key omits the route so that operations with the same idempotency
+// key land in the same partition.
 func (m operationMessage) kafkaRecord(now time.Time) *kgo.Record {
 	r := &kgo.Record{Key: []byte(m.key.ID), Value: []byte(m.body)}
 	for name, value := range m.attributes(now) {

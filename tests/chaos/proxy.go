@@ -20,13 +20,13 @@ type awsCallFault int
 
 const (
 	noFault    awsCallFault = iota
-	dropped                 // applied, and the connection closed instead of a response
-	cut                     // applied, and the connection closed in the middle of the response
-	unsent                  // the connection closed before the service got it
-	late                    // applied after its caller has given up
-	slow                    // applied after a delay
-	throttled               // rejected by the service's own error
-	callFaults              // how many kinds there are
+	dropped                 // the call is applied, but the connection closes without a response
+	cut                     // the call is applied, but the connection closes mid-response
+	unsent                  // the connection closes before the call reaches the service
+	late                    // the call is applied after the caller has timed out
+	slow                    // the call is applied after a short delay
+	throttled               // the call is rejected with the service's throttling error
+	callFaults              // number of awsCallFault values
 )
 
 func (f awsCallFault) String() string {
@@ -45,12 +45,12 @@ const lateness = callTimeout + time.Second
 // slowness is the delay of a slow call. The worker still gets its response.
 const slowness = 300 * time.Millisecond
 
-// An awsProxy injects faults in front of SQS or DynamoDB.
+// An awsProxy is an HTTP proxy that injects faults into calls to SQS or DynamoDB.
 type awsProxy struct {
 	target       string // URL
-	throttleCode string // the service's error for too many calls
+	throttleCode string // the service's error code for throttling
 	client       *http.Client
-	calm         atomic.Bool // nothing goes wrong any more
+	calm         atomic.Bool // set to stop injecting faults
 
 	mu     sync.Mutex
 	rng    *rand.Rand
@@ -85,7 +85,7 @@ func (p *awsProxy) pickFault() awsCallFault {
 func (p *awsProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
-		panic(http.ErrAbortHandler) // the worker was killed while it sent
+		panic(http.ErrAbortHandler) // The worker was killed while sending the request.
 	}
 	p.respond(w, r, body, p.pickFault())
 }
@@ -128,7 +128,7 @@ type proxyResponse struct {
 	body []byte
 }
 
-// forward makes the call even if its caller is gone, as a real network would.
+// forward sends the request to the service even if the caller has disconnected, as can happen on a real network.
 func (p *awsProxy) forward(r *http.Request, body []byte) (proxyResponse, error) {
 	req, err := http.NewRequestWithContext(context.WithoutCancel(r.Context()),
 		r.Method, p.target+r.URL.RequestURI(), bytes.NewReader(body))
@@ -136,7 +136,7 @@ func (p *awsProxy) forward(r *http.Request, body []byte) (proxyResponse, error) 
 		return proxyResponse{}, err
 	}
 	req.Header = r.Header.Clone()
-	req.GetBody = nil // never sent twice by this client
+	req.GetBody = nil // Prevent net/http from resending the request.
 	res, err := p.client.Do(req)
 	if err != nil {
 		return proxyResponse{}, err

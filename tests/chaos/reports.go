@@ -14,15 +14,16 @@ import (
 // This file collects the lines that the chaos test's workers print, so that the results can say why outcomes became
 // unknown and how they were resolved.
 
-// workerReports holds what the workers have reported. A worker killed between a write and its report leaves a gap, so
-// reports prove nothing. Whether the test passes depends only on the records and the provider's journal.
+// workerReports collects the events that workers report. It is informational only, because a worker can be killed
+// between writing a record and reporting the write. Whether the test passes depends only on the records and the
+// provider's journal.
 type workerReports struct {
 	mu         sync.Mutex
-	deliveries map[string]int                   // by outcome
-	unknown    map[string]unknownOutcomeHistory // operations that were unknown at some point
+	deliveries map[string]int                   // delivery counts by outcome
+	unknown    map[string]unknownOutcomeHistory // operations whose outcome was unknown at some point
 }
 
-// An unknownOutcomeHistory is the history of an operation that was unknown.
+// An unknownOutcomeHistory records how an operation's outcome became unknown and how it was resolved.
 type unknownOutcomeHistory struct {
 	history    []string
 	resolvedBy string // the latest resolution; empty if none was reported
@@ -46,7 +47,7 @@ func (r *workerReports) parseLine(line string) {
 		r.unknown[id] = unknownOutcomeHistory{append(d.history, "unknown by "+what), ""}
 	case prefixResolved:
 		r.unknown[id] = unknownOutcomeHistory{append(d.history, what), what}
-	case prefixEnded: // It is a late report if the operation was waiting for a lookup. Otherwise it is a retry.
+	case prefixEnded: // If the operation is still unresolved, this is a late result. Otherwise it is from a retry.
 		if len(d.history) > 0 && d.resolvedBy == "" {
 			r.unknown[id] = unknownOutcomeHistory{append(d.history, what), what}
 		}
@@ -61,7 +62,7 @@ func (r *workerReports) countResolutions(records map[dedupe.Key]finalRecordState
 	var all strings.Builder
 	for _, id := range slices.Sorted(maps.Keys(r.unknown)) {
 		d := r.unknown[id]
-		if d.resolvedBy == "" { // the resolver was killed before it reported
+		if d.resolvedBy == "" { // The worker was killed before it could report the resolution.
 			d.resolvedBy = "untold " + records[parseOperationID(id)].state.String()
 		}
 		by[d.resolvedBy]++
@@ -70,7 +71,7 @@ func (r *workerReports) countResolutions(records map[dedupe.Key]finalRecordState
 	return by, all.String()
 }
 
-// resolutionRows says how unknown outcomes were resolved, the most frequent first.
+// resolutionRows returns one row for each way in which unknown outcomes were resolved, most frequent first.
 func resolutionRows(r runResult) []resultRow {
 	sum := map[string]int{}
 	for how, n := range r.Unknown {

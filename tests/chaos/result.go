@@ -12,23 +12,23 @@ type runResult struct {
 
 	Seed       uint64
 	Routes     map[string]Verdict
-	SharedKey  int // operations whose key another route has too
-	SameBody   int // the part of SharedKey whose bodies are equal too
+	SharedKey  int // operations that share their key with an operation on another route
+	SameBody   int // operations that share both their key and their body
 	Statement  StatementCheck
-	Messages   int // accepted
+	Messages   int // messages accepted by the brokers
 	Both       int
-	Retried    int // calls of producers without a response
+	Retried    int // unacknowledged sends that the producer retried
 	Kills      int
 	Pauses     int
 	Stops      int
-	Crashes    int // workers that ended by themselves
+	Crashes    int // workers that exited unexpectedly
 	Cuts       int
 	Mutes      int
-	Twice      int // resent by a producer that missed the acknowledgement
+	Twice      int // Kafka records duplicated because the producer missed the acknowledgment
 	Calls      int
 	CallFaults map[string]int
 	Deliveries map[string]int
-	Unknown    map[string]int // by resolution
+	Unknown    map[string]int // number of unknown outcomes, by how they were resolved
 	Histories  string         // one line for each unknown outcome
 }
 
@@ -64,8 +64,8 @@ func (r runResult) checkGuarantees() error {
 		r.Double, r.Lost, r.Contradicted, r.Unexpected, r.Seed)
 }
 
-// statementErr returns an error if the provider's list of payments differs from the records, or if that comparison has
-// missed a bug that was planted to test it.
+// statementErr returns an error if the provider's statement differs from the records, or if the comparison missed one
+// of the bugs that were injected to test it.
 func (r runResult) statementErr() error {
 	if b := r.Statement; b.Differences > 0 || b.Noticed < b.Faults {
 		return fmt.Errorf("the statement has %d differences that nobody planted, and shows %d of %d planted faults; "+

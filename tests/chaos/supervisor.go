@@ -18,15 +18,15 @@ import (
 
 // A workerSupervisor starts the worker processes, disrupts them, and replaces those that exit.
 //
-// Each slot has one process at a time, and always the same source, SQS or Kafka. At most half of the processes are
-// paused at once. A process is not paused again right after a pause, because two pauses could add up to more than the
-// maximum latency, the time that a reconciler waits before it looks for a payment. A request that arrives after that
-// lookup may pay twice.
+// Each slot runs one process at a time and always uses the same source, SQS or Kafka. At most half of the processes are
+// paused at once. A process is never paused twice in quick succession, because the pauses could add up to more than the
+// maximum latency (the time that a reconciler waits before looking up a payment). A request that arrived after the
+// lookup could cause a double payment.
 type workerSupervisor struct {
 	dir             string
 	env             []string
 	reports         *workerReports
-	useCallHandlers bool // Two processes in three use only consumer.Call handlers, as in a rolling deploy.
+	useCallHandlers bool // Two thirds of the workers use only consumer.Call handlers, as in a rolling deploy.
 
 	mu        sync.Mutex
 	processes []*workerProcess
@@ -40,7 +40,7 @@ type workerProcess struct {
 	slot         int
 	source       string
 	child        *subprocess.Process
-	exiting      bool // was told to exit
+	exiting      bool // the supervisor has sent SIGTERM or SIGKILL
 	paused       bool
 	pausedAt     time.Time
 	pausableFrom time.Time
@@ -55,7 +55,7 @@ func (s *workerSupervisor) startWorker(slot int) error {
 	}
 	p := &workerProcess{slot: slot, source: []string{overSQS, overKafka}[slot%2]}
 	path := filepath.Join(s.dir, fmt.Sprintf("worker%d.log", slot))
-	log, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600) //nolint:gosec // in its own folder
+	log, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600) //nolint:gosec // the test's own directory
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (s *workerSupervisor) startWorker(slot int) error {
 	}
 	cmd := exec.CommandContext(context.Background(), program)
 	cmd.Env = append(append([]string{}, s.env...), envSource+"="+p.source)
-	if s.useCallHandlers && slot%3 != 2 { // With six slots, each source has two Calls and one handler with steps.
+	if s.useCallHandlers && slot%3 != 2 { // With six slots, two of each source's three workers use Call handlers.
 		cmd.Env = append(cmd.Env, envCall+"=yes")
 	}
 	cmd.Stderr = log
@@ -92,7 +92,7 @@ func (s *workerSupervisor) watchAndRestart(p *workerProcess) {
 	_ = p.child.Wait()
 	s.mu.Lock()
 	if !p.exiting {
-		s.crashes++ // often a server did not respond at start-up; see the worker's log
+		s.crashes++ // Often caused by a server not responding at startup; see the worker's log.
 	}
 	over := s.closed
 	s.mu.Unlock()
@@ -105,7 +105,7 @@ func (s *workerSupervisor) watchAndRestart(p *workerProcess) {
 	}
 }
 
-// disrupt kills, pauses or stops processes until ctx ends.
+// disrupt kills, pauses or gracefully stops random workers until ctx is done.
 func (s *workerSupervisor) disrupt(ctx context.Context, rng *rand.Rand, mean, longest time.Duration) {
 	for backoff.Sleep(ctx, time.Duration(rng.Int64N(int64(2*mean)))) {
 		slot := rng.IntN(len(s.processes))
@@ -117,15 +117,16 @@ func (s *workerSupervisor) disrupt(ctx context.Context, rng *rand.Rand, mean, lo
 	}
 }
 
-// A roll chooses a disruption. Most rolls kill a process, and so does a pause that is not allowed.
+// A random roll in [0, rolls) selects the disruption. The process is killed unless the roll selects a graceful stop or
+// a pause that is currently allowed.
 const (
 	rolls          = 20
-	rollKillPaused = 0  // Only this roll may pick a paused process, so most of those resume.
+	rollKillPaused = 0  // Only this roll targets paused processes, so most of them get to resume.
 	rollStop       = 9  // SIGTERM
 	firstRollPause = 10 // SIGSTOP
 )
 
-// disruptOne disrupts the first working process from slot on.
+// disruptOne disrupts the first eligible process, starting the search at slot.
 func (s *workerSupervisor) disruptOne(slot, roll int, pause time.Duration) {
 	paused := 0
 	for _, p := range s.processes {
@@ -138,7 +139,7 @@ func (s *workerSupervisor) disruptOne(slot, roll int, pause time.Duration) {
 		p = s.processes[(slot+i)%len(s.processes)]
 	}
 	switch {
-	case p.exiting: // its slot is about to be taken
+	case p.exiting: // The process is about to be replaced.
 	case roll >= firstRollPause && paused < len(s.processes)/2 && time.Now().After(p.pausableFrom):
 		s.pause(p, pause)
 	case roll == rollStop && !p.paused:
@@ -154,8 +155,8 @@ func (s *workerSupervisor) disruptOne(slot, roll int, pause time.Duration) {
 // over.
 const minPause = lease + maxClockSkew + time.Second/2
 
-// maxPlainPause is the default longest pause if the provider ignores idempotency keys. The late request of a paused
-// worker then arrives within the maximum latency, before any lookup.
+// maxPlainPause is the default maximum pause when the provider ignores idempotency keys. It is short enough that a
+// paused worker's request still arrives within the maximum latency, before any lookup.
 const maxPlainPause = 13 * time.Second
 
 func (s *workerSupervisor) pause(p *workerProcess, pause time.Duration) {
@@ -182,7 +183,7 @@ func (s *workerSupervisor) resume(p *workerProcess) {
 
 func (s *workerSupervisor) signal(p *workerProcess, sig syscall.Signal) {
 	p.exiting = true
-	_ = p.child.Signal(sig) // it may have ended by itself just now
+	_ = p.child.Signal(sig) // The process may already have exited.
 }
 
 // resumeAll resumes all paused processes.
@@ -194,7 +195,7 @@ func (s *workerSupervisor) resumeAll() {
 	}
 }
 
-// close stops all processes and waits for their output.
+// close kills all processes and waits until their output has been read.
 func (s *workerSupervisor) close() {
 	s.mu.Lock()
 	s.closed = true

@@ -97,7 +97,8 @@ func TestJudgeCountsEachStep(t *testing.T) {
 	}
 }
 
-// A refund of 1 and a charge of 2 share a key. Both records say completed.
+// A refund and a charge share a key but have different amounts. Both records are completed, so only the journal can
+// reveal misrouting.
 func TestJudgeFindsAMessageThatTookTheWrongRoute(t *testing.T) {
 	t.Parallel()
 	refund, charge := parseOperationID("refund/k"), parseOperationID("charge/k")

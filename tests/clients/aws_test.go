@@ -23,7 +23,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// awsConfig sends the calls for every host to the bank.
+// awsConfig returns a configuration that sends all requests to b, regardless of their host.
 func awsConfig(b *bank) aws.Config {
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
 		dialer := tls.Dialer{Config: b.Client().Transport.(*http.Transport).TLSClientConfig}
@@ -39,7 +39,7 @@ func awsConfig(b *bank) aws.Config {
 	}
 }
 
-// purge stands for any call with an effect.
+// purge returns a PurgeQueue call, which stands in for any AWS call with a side effect.
 func purge(cfg aws.Config) call {
 	client := sqs.NewFromConfig(cfg)
 	return func(ctx context.Context) error {
@@ -126,7 +126,7 @@ func TestAWSCredentialsFromSTS(t *testing.T) {
 	}
 }
 
-// withReadOnlyCredentials is the guide's wrapper.
+// withReadOnlyCredentials marks credential requests as read-only, as the documentation recommends.
 func withReadOnlyCredentials(cfg aws.Config) aws.Config {
 	cached := cfg.Credentials
 	cfg.Credentials = aws.CredentialsProviderFunc(func(ctx context.Context) (aws.Credentials, error) {

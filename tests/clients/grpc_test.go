@@ -23,7 +23,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A grpcBank is a listener that remembers its newest connection, so that a method can cut it.
+// A grpcBank is a listener that tracks its most recent connection so that an RPC handler can close it.
 type grpcBank struct {
 	net.Listener
 
@@ -37,10 +37,11 @@ func (b *grpcBank) Accept() (net.Conn, error) {
 	return c, err
 }
 
-// A method is what a grpcBank does after it has paid.
+// A method defines how a grpcBank responds after making a payment.
 type method = func(b *grpcBank, s grpc.ServerStream) error
 
-// newGRPCBank starts a bank, and returns the call of its one method. The client takes responses of up to 16 bytes.
+// newGRPCBank starts a gRPC bank and returns it with a function that calls its Pay method. The client accepts responses
+// of at most 16 bytes.
 func newGRPCBank(t *testing.T, afterPaying method, options ...grpc.DialOption) (*grpcBank, call) {
 	t.Helper()
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -120,7 +121,7 @@ func TestOnlyAGRPCServersRejectionCanDecline(t *testing.T) {
 	}
 }
 
-// grpc-go does not use net/http, so a step cannot stop its retries. The guide names the option that does.
+// grpc-go does not use net/http, so a step cannot block its retries. They must be disabled with grpc.WithDisableRetry.
 func TestGRPCRetryPolicyMustBeTurnedOff(t *testing.T) {
 	t.Parallel()
 	policy := grpc.WithDefaultServiceConfig(`{"methodConfig": [{"name": [{}], "retryPolicy": {
@@ -136,7 +137,7 @@ func TestGRPCRetryPolicyMustBeTurnedOff(t *testing.T) {
 	}
 }
 
-// The core reads a private field of connect-go's errors, so this test needs the real client.
+// claimonce reads an unexported field of connect-go's errors, so this test needs the real client.
 func TestOnlyAConnectServersRejectionCanDecline(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

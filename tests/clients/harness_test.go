@@ -1,5 +1,5 @@
-// Package clients_test runs third-party clients inside a step that no key protects, and in the Kafka loops of the docs.
-// It is a module, so that these clients stay out of users' builds.
+// Package clients_test tests third-party clients inside steps that are not protected by an idempotency key, and in the
+// Kafka consumer loops from the documentation. It is a separate module to keep these clients out of users' builds.
 package clients_test
 
 import (
@@ -50,13 +50,13 @@ func inStep(t *testing.T, recovery dedupe.Recovery, f call) store.State {
 	return rec.State
 }
 
-// guarded runs f in a step that no key protects.
+// guarded runs f in an AtMostOnce step, where claimonce blocks repeated HTTP requests.
 func guarded(t *testing.T, f call) store.State {
 	t.Helper()
 	return inStep(t, dedupe.AtMostOnce(), f)
 }
 
-// post makes one call with an Idempotency-Key header, which lets net/http repeat it.
+// post sends a POST request with an Idempotency-Key header, which allows net/http to retry it automatically.
 func post(ctx context.Context, client *http.Client, url string) error {
 	return postWith(ctx, client, url, http.Header{"Idempotency-Key": {"k"}})
 }
@@ -75,8 +75,8 @@ func postWith(ctx context.Context, client *http.Client, url string, header http.
 	return provider.Error(ctx, resp, err)
 }
 
-// A bank ignores keys. It pays as soon as the header of a request has arrived, unless the request is for one of its
-// other routes.
+// A bank is a fake provider that ignores idempotency keys. It counts a payment as soon as a request's headers arrive,
+// unless the request matches a more specific route, such as /token.
 type bank struct {
 	*httptest.Server
 
@@ -84,7 +84,7 @@ type bank struct {
 	payments atomic.Int32
 }
 
-// newBank starts a bank that speaks HTTP/1 or HTTP/2. first responds to its first payment, and may be nil.
+// newBank starts a bank that speaks HTTP/1 or HTTP/2. If first is not nil, it handles the first payment request.
 func newBank(t *testing.T, protocol int, first http.HandlerFunc) *bank {
 	t.Helper()
 	b := &bank{routes: http.NewServeMux()}
@@ -107,7 +107,7 @@ func newBank(t *testing.T, protocol int, first http.HandlerFunc) *bank {
 	return b
 }
 
-// want closes the bank first, which waits for the requests that have reached it.
+// want checks the record's state and the number of payments. It closes the bank first to wait for in-flight requests.
 func (b *bank) want(t *testing.T, got, want store.State, payments int32) {
 	t.Helper()
 	b.Close()
@@ -123,7 +123,8 @@ func respond(body string) http.HandlerFunc {
 	}
 }
 
-// status responds with an error. header holds names and values in turn.
+// status returns a handler that responds with the given status code and an error body. header holds alternating names
+// and values.
 func status(code int, header ...string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		for i := 0; i < len(header); i += 2 {
@@ -134,7 +135,7 @@ func status(code int, header ...string) http.HandlerFunc {
 	}
 }
 
-// cut breaks the connection, or resets the stream.
+// cut aborts the response by closing the connection (HTTP/1) or resetting the stream (HTTP/2).
 func cut(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
 func onBothProtocols(t *testing.T, name string, f func(t *testing.T, protocol int)) {
@@ -147,8 +148,8 @@ func onBothProtocols(t *testing.T, name string, f func(t *testing.T, protocol in
 	}
 }
 
-// wantNoRetry checks that a client pays twice in a step that may repeat itself, and once in a guarded step.
-// The first half proves that the client retries at all.
+// wantNoRetry checks that a client's retry is blocked in an AtMostOnce step. To prove that the client does retry, it
+// first checks that the same call pays twice in an AtLeastOnce step.
 func wantNoRetry(t *testing.T, start func() (*bank, call)) {
 	t.Helper()
 	b, pay := start()

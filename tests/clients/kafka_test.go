@@ -13,12 +13,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 )
 
-// This file runs the loops for sarama and kafka-go that docs/own-loop.md links to.
+// This file tests the sarama and kafka-go consumer loops that docs/own-loop.md links to.
 
-// mailer stands for that of examples/kafkaloop, whose own tests cover its calls of dedupe.Do.
+// mailer is a stand-in for the mailer in examples/kafkaloop. That example's own tests cover its use of dedupe.Do.
 type mailer struct {
-	handled []string // positions
-	stopAt  string   // the value at which a shutdown interrupts the retries
+	handled []string // topic/partition/offset of each handled record
+	stopAt  string   // record value that triggers a simulated shutdown
 	stop    func()
 }
 
@@ -139,7 +139,7 @@ func TestKafkaLoopsCommitOnlyFinishedRecords(t *testing.T) {
 	}
 }
 
-// startKafka starts a broker whose topic emails holds the values.
+// startKafka starts a broker and produces the given values to its "emails" topic.
 func startKafka(t *testing.T, values ...string) (brokers []string) {
 	t.Helper()
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "emails", "emails.dead"))

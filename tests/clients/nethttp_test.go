@@ -21,8 +21,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// net/http repeats a request with a key if a reused connection breaks. A second idle connection makes that race with
-// the cancellation.
+// net/http retries a request that has an idempotency key if a reused connection breaks. When a second idle connection
+// is available, the retry races with the cancellation that is meant to block it.
 func TestTransportPaysOnceWithAnIdleConnectionAtHand(t *testing.T) {
 	t.Parallel()
 	for range 50 {
@@ -78,7 +78,7 @@ func TestStoppedRetrySparesAnotherStepOnTheSameHTTP2Connection(t *testing.T) {
 	b.want(t, got, unknown, 1)
 }
 
-// throughProxy returns a client that reaches every bank through a tunnel of one proxy.
+// throughProxy returns a client that tunnels all requests through a single CONNECT proxy.
 func throughProxy(t *testing.T, b *bank) *http.Client {
 	t.Helper()
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -128,7 +128,8 @@ func TestProxyHidesNoHost(t *testing.T) {
 	})
 }
 
-// HTTP/2 repeats a request after each of these frames. A trace cannot tell which one it was.
+// The HTTP/2 transport retries a request after any of these frames, and httptrace does not reveal which one caused the
+// retry.
 func TestHTTP2FramesMakeNoSecondRequest(t *testing.T) {
 	t.Parallel()
 	for name, first := range map[string]func(*http2.Framer, uint32) error{
@@ -156,7 +157,8 @@ func TestHTTP2FramesMakeNoSecondRequest(t *testing.T) {
 	}
 }
 
-// serveFrames counts each request as a payment. It responds to the first with first, and the others with a status 200.
+// serveFrames serves raw HTTP/2 and counts each request as a payment. It answers the first request by calling first,
+// and all later ones with status 200.
 func (b *bank) serveFrames(c net.Conn, first func(*http2.Framer, uint32) error) {
 	var ok bytes.Buffer
 	_ = hpack.NewEncoder(&ok).WriteField(hpack.HeaderField{Name: ":status", Value: "200"})
@@ -180,7 +182,7 @@ func (b *bank) serveFrames(c net.Conn, first func(*http2.Framer, uint32) error) 
 	}
 }
 
-// provider.Error needs the transport's own error, so an SDK must keep it through all its retries.
+// provider.Error needs the underlying transport error, so each SDK must preserve that error across its retries.
 func TestRefusedConnectionIsNoDoubt(t *testing.T) {
 	t.Parallel()
 	refuse := func(context.Context, string, string) (net.Conn, error) {

@@ -16,7 +16,7 @@ const (
 	barWidth   = 440
 )
 
-// drawCPUBars draws CPU per message, with a thin line from the minimum to the maximum of the rounds.
+// drawCPUBars draws a bar chart of CPU time per message. A thin line on each bar shows the range across rounds.
 func drawCPUBars(title string, figures []contest.ContenderStats) []byte {
 	most := 0.0
 	for _, f := range figures {

@@ -13,18 +13,18 @@ import (
 // A ScalingSeries holds benchmark runs that differ in one parameter, such as the number of handlers.
 type ScalingSeries struct {
 	Title  string
-	Of     string // what X counts
+	Of     string // name of the varied parameter; labels the x-axis
 	Plot   bool
 	Points []ScalingPoint
 }
 
-// A ScalingPoint has the figures of all compared consumers for one value of the parameter.
+// A ScalingPoint holds every contender's results for one value of the parameter.
 type ScalingPoint struct {
 	X       int
 	Figures []contest.ContenderStats
 }
 
-// Scaling has the runs over SQS of make bench-scale.
+// Scaling holds the SQS results of "make bench-scale".
 type Scaling struct {
 	Machine          string
 	Rounds, Messages int
@@ -37,7 +37,7 @@ Medians of %d rounds of up to %d messages over SQS.
 ![Messages per second](scaling.svg)
 `
 
-// UpdatePage updates their block of benchmarks.md, and scaling.svg, in a folder.
+// UpdatePage regenerates scaling.svg and the scaling section of benchmarks.md in the given folder.
 func (s Scaling) UpdatePage(folder string) error {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, scalingHeader, s.Machine, s.Rounds, s.Messages)
@@ -75,14 +75,14 @@ func (s Scaling) Tables(w io.Writer) error {
 	return err
 }
 
-// TenantScaling compares the CPU of a message with one tenant and with many.
+// TenantScaling compares the CPU time per message of a single-tenant run with that of a multi-tenant run.
 type TenantScaling struct {
 	Machine           string
 	Messages, Workers int
 	One, Many         contest.ContenderStats
 }
 
-// CPURatio is the CPU with many tenants against that with one.
+// CPURatio returns the multi-tenant CPU time divided by the single-tenant CPU time.
 func (t TenantScaling) CPURatio() float64 { return t.Many.CPU / t.One.CPU }
 
 // String returns the table and its caption.
@@ -97,7 +97,7 @@ func (t TenantScaling) String() string {
 	return b.String()
 }
 
-// UpdatePage updates its block of benchmarks.md in a folder.
+// UpdatePage regenerates the tenants section of benchmarks.md in the given folder.
 func (t TenantScaling) UpdatePage(folder string) error {
 	return replaceMarkdownBlocks(folder, map[string]string{"tenants": t.String()})
 }

@@ -17,11 +17,11 @@ import (
 
 const (
 	partitions = 8
-	keys       = 1000 // distinct Kafka keys; records with one key run in order
+	keys       = 1000 // number of distinct Kafka keys; records with the same key are processed in order
 )
 
-// A kafkaBackend is the Kafka of one benchmark run. It has one prefilled topic, and one for dead letters. The consumer
-// group has the topic's name.
+// A kafkaBackend provides a prefilled topic and a dead-letter topic for one benchmark run. The consumer group is named
+// after the topic.
 type kafkaBackend struct {
 	own      *kfake.Cluster // nil if the run uses an external broker
 	client   *kgo.Client
@@ -130,11 +130,11 @@ func (b *kafkaBackend) Close() {
 	}
 }
 
-// A kafkaDynamoBackend has the messages in Kafka, and their records in DynamoDB.
+// A kafkaDynamoBackend serves messages from Kafka and stores their idempotency records in DynamoDB.
 type kafkaDynamoBackend struct {
 	*kafkaBackend
 
-	cloud *AWSBackend // Its queue stays empty.
+	cloud *AWSBackend // Only the table is used; the queue stays empty.
 }
 
 func newKafkaDynamoBackend(ctx context.Context, req Request) (*kafkaDynamoBackend, error) {

@@ -23,19 +23,20 @@ const (
 	deadLetterQueue = "refunds-dead"
 )
 
-// An AWSBackend has one queue and one table. Each run gets a new one, so that no run pays for what another has left.
+// An AWSBackend provides an SQS queue and a DynamoDB table. Each run gets a new backend so that data left over from an
+// earlier run cannot skew its results.
 type AWSBackend struct {
 	server   *awstest.Server
 	listener *awstest.Listener
 	client   *sqs.Client
-	url      string // of the queue
+	url      string // queue URL
 
-	// The setup has caused these, so the statistics subtract them.
+	// DynamoDB usage incurred during setup, which is subtracted from the run's statistics.
 	units    float64
 	requests int
 }
 
-// NewAWSBackend serves a queue and a table on the loopback interface, and fills them as the request says.
+// NewAWSBackend serves a queue and a table on the loopback interface and populates them as specified by req.
 func NewAWSBackend(ctx context.Context, req Request) (*AWSBackend, error) {
 	c := &AWSBackend{server: awstest.New()}
 	var err error
@@ -69,7 +70,7 @@ func (b *AWSBackend) addLatency(d time.Duration, match func(awstest.Call) bool) 
 
 func (b *AWSBackend) fill(ctx context.Context, req Request) error {
 	cfg := task.Task{Endpoint: b.listener.URL()}.AWSConfig()
-	cfg.HTTPClient = b.server.Client() // in the caller's goroutine
+	cfg.HTTPClient = b.server.Client() // Call the server in process, bypassing the network.
 	tables := dynamodb.NewFromConfig(cfg)
 	if _, err := dynamo.Setup(ctx, tables, table); err != nil {
 		return err
@@ -119,8 +120,8 @@ func (b *AWSBackend) SendMessage(ctx context.Context, key, body string) error {
 	return nil
 }
 
-// QueuedAndDeadKeys lists the idempotency keys of the messages in the queue, hidden ones included,
-// and of the dead letters.
+// QueuedAndDeadKeys returns the idempotency keys of the messages in the queue, including in-flight messages, and of
+// those in the dead-letter queue.
 func (b *AWSBackend) QueuedAndDeadKeys() (queued, deadLetters []string) {
 	for _, m := range b.server.Messages(queue) {
 		queued = append(queued, m.Attributes[task.KeyAttribute])
@@ -157,14 +158,14 @@ func sendMessages(ctx context.Context, client *sqs.Client, url string, messages 
 	return nil
 }
 
-// keyPrefix begins the key of each message.
+// keyPrefix is the common prefix of all generated idempotency keys.
 const keyPrefix = "0194f6a0-0000-4000-8000-"
 
 func messageKey(i int) string { return fmt.Sprintf("%s%012d", keyPrefix, i) }
 
 func messageBody(i int) string { return fmt.Sprintf(`{"charge":"ch_%d","amount":%d}`, i, i%10_000+1) }
 
-// Task tells a contender where the queue and the table are.
+// Task returns a task that points a contender at this backend's queue and table.
 func (b *AWSBackend) Task() task.Task {
 	return task.Task{Endpoint: b.listener.URL(), QueueURL: b.url, Table: table}
 }
@@ -194,5 +195,5 @@ func (b *AWSBackend) stats(context.Context) (RunStats, error) {
 	return t, nil
 }
 
-// Close ends the server.
+// Close shuts down the server.
 func (b *AWSBackend) Close() { _ = b.listener.Close() }

@@ -11,8 +11,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// countRecords counts the items that the benchmarked consumer has stored for its messages, to check that it has done
-// the work. It skips the items of prefillTable, and those in which claimonce's reconciler saves its progress.
+// countRecords counts the items that the benchmarked consumer stored for its messages, to verify that it did the work.
+// It ignores prefilled items and the checkpoints of claimonce's reconciler.
 func (b *AWSBackend) countRecords() int {
 	n := 0
 	for _, item := range b.server.Items(table) {
@@ -23,7 +23,8 @@ func (b *AWSBackend) countRecords() int {
 	return n
 }
 
-// prefillTable puts completed operations into the table, about as large as the real ones, whose keys no message has.
+// prefillTable writes n filler items, each about the size of a completed operation's record. Their keys do not match
+// any message.
 func (b *AWSBackend) prefillTable(ctx context.Context, client *dynamodb.Client, n int) error {
 	expires := strconv.FormatInt(time.Now().Add(24*time.Hour).Unix(), 10)
 	for i := 0; i < n; {

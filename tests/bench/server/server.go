@@ -1,6 +1,6 @@
-// Package server serves the contenders a Kafka broker, and awstest's SQS and DynamoDB over loopback HTTP. It is a
-// separate process, so its cost is not charged to them. It reads one [Request] per line from standard input and
-// responds to each with a line: first a task, then the run's statistics.
+// Package server provides the backends for the benchmarked consumers: a Kafka broker, and awstest's SQS and DynamoDB
+// over loopback HTTP. It runs as a separate process so that its resource usage is not attributed to the consumers. It
+// reads one [Request] per line from standard input and answers each with a one-line [Response].
 package server
 
 import (
@@ -14,47 +14,49 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// A Request asks for a fresh queue or topic with messages, or with Stats for what became of the last one.
+// A Request asks the server to create a new, prefilled queue or topic or, if Stats is set, to report statistics for the
+// current one.
 type Request struct {
 	Stats bool
-	// Left asks for only RunStats.Left. Counting records copies the table and blocks the server.
+	// Left limits the statistics to RunStats.Left. This avoids counting records, which copies the table and blocks the
+	// server.
 	Left      bool
 	Transport string // one of contest.Transports
-	Tenants   int    // that take turns in a topic; 0 means none
+	Tenants   int    // number of tenants, assigned round-robin to Kafka records; 0 means none
 	Messages  int
-	Records   int           // that are in the table before
-	Latency   time.Duration // of each DynamoDB call, on top of what it takes here
-	Receives  time.Duration // the same for each ReceiveMessage
-	Deletes   time.Duration // the same for all other SQS calls
-	// Visibility is the queue's visibility timeout. The default is that of SQS, 30 s.
+	Records   int           // number of items to prefill the table with
+	Latency   time.Duration // latency added to each DynamoDB call
+	Receives  time.Duration // latency added to each ReceiveMessage call
+	Deletes   time.Duration // latency added to all other SQS calls
+	// Visibility is the queue's visibility timeout. It defaults to 30 seconds, as in SQS.
 	Visibility time.Duration
-	Brokers    []string // of a Kafka to use instead of the one in this process
+	Brokers    []string // external Kafka brokers to use instead of the in-process broker
 }
 
-// SetLatency makes every call to SQS and DynamoDB take d longer.
+// SetLatency adds a delay of d to every SQS and DynamoDB call.
 func (req *Request) SetLatency(d time.Duration) {
 	req.Latency = d
 	req.Receives = d
 	req.Deletes = d
 }
 
-// A Response has one of its fields.
+// A Response is the server's reply to a Request: a task, statistics, or an error.
 type Response struct {
 	Task  *task.Task `json:",omitempty"`
 	Stats *RunStats  `json:",omitempty"`
 	Error string     `json:",omitempty"`
 }
 
-// RunStats counts the outcomes of a run's messages, and its calls.
+// RunStats holds the message and API call counts for a run.
 type RunStats struct {
 	Left     int            // messages that are neither deleted nor committed
-	Records  int            // in the table, for the keys of these messages
-	Calls    map[string]int // by operation; none for a Kafka elsewhere
-	Units    float64        // of DynamoDB's write capacity
-	Requests int            // to DynamoDB
+	Records  int            // table items stored for this run's messages
+	Calls    map[string]int // call counts by API operation; calls to an external Kafka are not counted
+	Units    float64        // DynamoDB write capacity units consumed
+	Requests int            // number of DynamoDB requests
 }
 
-// A backend is the queue or the topic of one run.
+// A backend provides the queue or topic for one benchmark run.
 type backend interface {
 	Task() task.Task
 	stats(context.Context) (RunStats, error)
@@ -62,7 +64,7 @@ type backend interface {
 	Close()
 }
 
-// ServeControlRequests responds until its input ends.
+// ServeControlRequests reads requests from r until EOF and writes the responses to w.
 func ServeControlRequests(ctx context.Context, r io.Reader, w io.Writer) error {
 	requests, responses := json.NewDecoder(r), json.NewEncoder(w)
 	var now backend

@@ -18,25 +18,25 @@ import (
 
 // This file generates the messages of the soak test, which looks for leaks in a worker under a long, steady load.
 
-// A Request is what each message asks for.
+// A Request is the body of a generated message.
 type Request struct {
 	Number int    `json:"number"`
 	Do     string `json:"do,omitempty"`
 }
 
-// What a request can ask for, so that each path through the worker is walked all the time.
+// These values of Request.Do keep the worker's less common code paths exercised throughout the run.
 const (
 	doUnavailable = "unavailable" // the first attempt fails before any effect
 	doDecline     = "decline"     // fails permanently, and is dead-lettered
-	doLarge       = "large"       // has a result of several write units
+	doLarge       = "large"       // returns a result that takes several DynamoDB write units to store
 )
 
-// A generatedMessage is part of the load. Even numbers go to the queue, odd ones to the topic. On each, ten in a
-// hundred are sent twice, one finds the provider unavailable once, one is declined,
-// one has a large result and one has no key.
+// A generatedMessage is one message in the test load. Even-numbered messages go to SQS and odd-numbered ones to Kafka.
+// Out of every 100 messages on a transport, ten are sent twice, one fails on its first attempt, one is declined, one
+// has a large result, and one has no idempotency key.
 type generatedMessage struct {
 	request Request
-	key     string // "" for none
+	key     string // idempotency key; empty if the message has none
 	copies  int
 }
 
@@ -64,7 +64,7 @@ func generateMessage(n int) generatedMessage {
 // expectsEffect reports whether the message must take effect.
 func (m generatedMessage) expectsEffect() bool { return m.key != "" && m.request.Do != doDecline }
 
-// handleLoadRequest is what both handlers do. The error is nil where the operation took effect.
+// handleLoadRequest is the logic shared by both handlers. A nil error means that the operation took effect.
 func handleLoadRequest(op *dedupe.Operation, r Request) (string, error) {
 	switch {
 	case r.Do == doDecline:
@@ -77,13 +77,13 @@ func handleLoadRequest(op *dedupe.Operation, r Request) (string, error) {
 	return "done", nil
 }
 
-// A loadSender sends the load, and keeps account of what has to take effect.
+// A loadSender sends the generated messages and tracks which operations are expected to take effect.
 type loadSender struct {
 	queue   *sqs.Client
 	url     string
 	topic   *kgo.Client
 	next    int
-	records int // sent to the topic
+	records int // number of Kafka records sent
 	want    EffectChecksum
 }
 
@@ -95,9 +95,10 @@ func newSender(queue, topic task.Task) (*loadSender, error) {
 	return &loadSender{queue: sqs.NewFromConfig(queue.AWSConfig()), url: queue.QueueURL, topic: client}, nil
 }
 
-// sendAtRate sends at a rate until the context ends. After a slow call, it catches up.
+// sendAtRate sends rate messages per second until ctx is done, catching up if a slow call puts it behind schedule.
 func (s *loadSender) sendAtRate(ctx context.Context, rate int) error {
-	// The odd interval avoids running in step with the samples, which would always find the worker busy or always idle.
+	// Use an interval that does not line up with the sampling interval. Otherwise the samples would always catch the
+	// worker in the same phase, either busy or idle.
 	start, tick := time.Now(), time.NewTicker(97*time.Millisecond)
 	defer tick.Stop()
 	for sent := 0; ; {
@@ -114,7 +115,7 @@ func (s *loadSender) sendAtRate(ctx context.Context, rate int) error {
 	}
 }
 
-// sendBatch sends five messages to the queue and five to the topic, copies not counted.
+// sendBatch sends five messages to the queue and five to the topic, plus any duplicates.
 func (s *loadSender) sendBatch(ctx context.Context) error {
 	var entries []types.SendMessageBatchRequestEntry
 	var records []*kgo.Record

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/server"
 )
 
-// WorkerCommand is how this program is told to be the worker.
+// WorkerCommand is the subcommand that runs this program as the soak test's worker.
 const WorkerCommand = "soak-worker"
 
 // A Result is the outcome of a soak test, which looks for leaks in a worker under a long, steady load.
@@ -28,15 +28,15 @@ type Result struct {
 // drainTimeout is how long the worker may take to finish its backlog after the load ends. It allows for a retry.
 const drainTimeout = 2 * time.Minute
 
-// Run sends the load and samples the worker. A lost or repeated operation is an error.
-// [Result.CheckGrowth] judges growth.
+// Run sends the load and samples the worker's resource usage. It returns an error if an operation is lost or
+// duplicated. Use [Result.CheckGrowth] to check the samples for leaks.
 func Run(ctx context.Context, p RunPlan) (Result, error) {
 	r := Result{Plan: p}
 	queue, err := contest.StartHarness(ctx)
 	if err != nil {
 		return r, err
 	}
-	topic, err := contest.StartHarness(ctx) // a server for one transport each
+	topic, err := contest.StartHarness(ctx) // Each transport needs its own server.
 	if err != nil {
 		return r, errors.Join(err, queue.Close())
 	}
@@ -58,7 +58,7 @@ func (r *Result) run(ctx context.Context, queue, topic *contest.Harness) error {
 		return err
 	}
 	defer s.topic.Close()
-	alive, died := context.WithCancel(ctx) // without a worker there is nothing to wait for
+	alive, died := context.WithCancel(ctx) // Stop sending and waiting if the worker exits.
 	defer died()
 	w, err := startWorker(ctx, workerArgs{r.Plan, *q.Task, *t.Task}, died)
 	if err != nil {
@@ -87,7 +87,7 @@ func (r *Result) run(ctx context.Context, queue, topic *contest.Harness) error {
 	return nil
 }
 
-// awaitEmptyBacklog waits until no message is left.
+// awaitEmptyBacklog waits until both the queue and the topic are drained.
 func awaitEmptyBacklog(ctx context.Context, queue, topic *contest.Harness, s *loadSender) error {
 	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
@@ -102,7 +102,8 @@ func awaitEmptyBacklog(ctx context.Context, queue, topic *contest.Harness, s *lo
 		if err != nil {
 			return err
 		}
-		// The server computes Left as prefilled minus committed records. It has prefilled none, so add those sent here.
+		// The server computes Left as prefilled records minus committed records. The topic was not prefilled, so add
+		// the number of records that we sent.
 		records := s.records + t.Stats.Left
 		if q.Stats.Left == 0 && records == 0 {
 			return nil
@@ -136,7 +137,7 @@ func startWorker(ctx context.Context, w workerArgs, died func()) (*workerProcess
 	if err != nil {
 		return nil, fmt.Errorf("the task: %w", err)
 	}
-	cmd := exec.CommandContext(ctx, self, WorkerCommand, string(arg)) //nolint:gosec // this program
+	cmd := exec.CommandContext(ctx, self, WorkerCommand, string(arg)) //nolint:gosec // re-executes this binary
 	cmd.Stderr = os.Stderr
 	process, err := subprocess.Start(cmd)
 	if err != nil {
@@ -169,7 +170,7 @@ func readWorkerOutput(r io.Reader) workerOutput {
 	}
 }
 
-// stop has the worker stop gracefully. What it printed must be read before its exit is waited for.
+// stop shuts the worker down gracefully and returns its output. The output must be fully read before calling Wait.
 func (w *workerProcess) stop() (workerOutput, error) {
 	_ = w.process.Stdin.Close()
 	o := <-w.done

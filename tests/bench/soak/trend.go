@@ -6,15 +6,15 @@ import (
 	"slices"
 )
 
-// A ResourceMetric is one of the things that must not grow.
+// A ResourceMetric is a measure of resource usage, such as heap size, that must stay flat during a run.
 type ResourceMetric struct {
 	Name, Unit string
 	Samples    []float64
 	Trend      GrowthTrend
 }
 
-// Metrics returns the metrics of a run. Each may grow by 5%, because the allocator and the kernel round up. Over half
-// an hour at 200 messages a second, that is about one byte per message.
+// Metrics returns the run's metrics and their trends. Growth of up to 5% is tolerated because the allocator and the
+// kernel round sizes up. Over half an hour at 200 messages per second, that amounts to about one byte per message.
 func (r Result) Metrics() []ResourceMetric {
 	const mib = 1 << 20
 	all := []ResourceMetric{
@@ -33,11 +33,11 @@ func (r Result) Metrics() []ResourceMetric {
 	return all
 }
 
-// ErrGrows says that the run found a leak, or what looks like one.
+// ErrGrows indicates that the run found a probable leak.
 var ErrGrows = errors.New(
 	"what the worker needs grows with the messages it has seen; a longer run tells a leak from a late rise")
 
-// CheckGrowth is nil where nothing grows. A run of few samples proves nothing.
+// CheckGrowth returns [ErrGrows] if any metric grew. It also returns an error if there are too few samples to tell.
 func (r Result) CheckGrowth() error {
 	if len(r.Samples) < 2*blocks {
 		return errors.New("the run was too short to tell anything")
@@ -50,27 +50,27 @@ func (r Result) CheckGrowth() error {
 	return nil
 }
 
-// A GrowthTrend is what one metric did over a run.
+// A GrowthTrend describes how a metric changed over a run.
 type GrowthTrend struct {
-	Level  float64 // its median
-	Growth float64 // from the first to the last sample that counts, by the median of all slopes
-	Noise  float64 // half of the samples lie within this of the trend
-	Rising bool    // by more than chance explains
-	Grows  bool    // and by more than is tolerated
+	Level  float64 // median of the samples
+	Growth float64 // estimated increase from the end of the warm-up to the last sample
+	Noise  float64 // median distance of the samples from the trend line
+	Rising bool    // the increase is statistically significant
+	Grows  bool    // the increase is significant and exceeds the tolerance
 }
 
 const (
-	// Buffers, pools and connections reach their size first: so much of a run does not count.
+	// warmUp is the initial fraction of a run that is ignored while buffers and pools grow to their steady-state size.
 	warmUp = 0.2
-	// Neighboring samples are correlated, and treating them as independent would show false trends. So the test
-	// compares the medians of blocks.
+	// blocks is the number of groups that the samples are split into. The test compares the groups' medians because
+	// adjacent samples are correlated, and treating them as independent would produce false trends.
 	blocks = 12
-	// Kendall's test, one-sided: one flat run in a hundred looks as if it rose.
+	// criticalZ is the threshold for a one-sided Mann-Kendall test with a 1% false positive rate.
 	criticalZ = 2.326
 )
 
-// TrendOf compares the last samples with the first.
-// A trend is flat if its rise is within the noise or within tolerated.
+// TrendOf estimates the trend in samples. It reports growth only if the increase is statistically significant and
+// exceeds the tolerated amount.
 func TrendOf(samples []float64, tolerated float64) GrowthTrend {
 	samples = samples[int(warmUp*float64(len(samples))):]
 	t := GrowthTrend{Level: median(samples)}
@@ -81,7 +81,7 @@ func TrendOf(samples []float64, tolerated float64) GrowthTrend {
 	for i := range blocks {
 		medians = append(medians, median(samples[i*len(samples)/blocks:(i+1)*len(samples)/blocks]))
 	}
-	slope := slopeOf(medians) * blocks / float64(len(samples)) // for each sample
+	slope := slopeOf(medians) * blocks / float64(len(samples)) // per sample
 	t.Growth = slope * float64(len(samples)-1)
 	residuals := make([]float64, len(samples))
 	for i, v := range samples {
@@ -93,7 +93,7 @@ func TrendOf(samples []float64, tolerated float64) GrowthTrend {
 	return t
 }
 
-// slopeOf is the median of the slopes between all pairs, by Theil and Sen: a burst does not tilt it.
+// slopeOf returns the median of all pairwise slopes (the Theil-Sen estimator), which is robust to short spikes.
 func slopeOf(v []float64) float64 {
 	var slopes []float64
 	for i := range v {
@@ -104,7 +104,7 @@ func slopeOf(v []float64) float64 {
 	return median(slopes)
 }
 
-// isRising counts pairs in order against pairs out of order, as Mann and Kendall did.
+// isRising reports whether v has a significant upward trend according to the Mann-Kendall test.
 func isRising(v []float64) bool {
 	score, n := 0, float64(len(v))
 	for i := range v {

@@ -10,8 +10,8 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/soak"
 )
 
-// measure makes the samples of half an hour, one every five seconds: a level of 100 with noise whose neighbours
-// resemble each other, and what a shape adds.
+// measure simulates half an hour of samples taken five seconds apart. Each sample is the sum of a baseline of 100,
+// autocorrelated noise, and the value of shape at that point in the run.
 func measure(seed uint64, shape func(part float64) float64) []float64 {
 	const samples = 360
 	rnd := rand.New(rand.NewPCG(seed, 0))
@@ -61,7 +61,7 @@ func TestWhatIsFlatPasses(t *testing.T) {
 	}
 }
 
-// TestNoTrendInFewSamples: a run that was cut short says nothing about growth, and does not panic.
+// With too few samples, TrendOf must neither report growth nor panic.
 func TestNoTrendInFewSamples(t *testing.T) {
 	t.Parallel()
 	for n := range 16 {
@@ -71,7 +71,7 @@ func TestNoTrendInFewSamples(t *testing.T) {
 	}
 }
 
-// run is one whose heap is flat and whose goroutines grow by what a sample adds.
+// run returns a result in which memory usage is flat and the goroutine count increases by leak with every sample.
 func run(samples, leak int) soak.Result {
 	r := soak.Result{Plan: soak.RunPlan{Duration: time.Hour}}
 	for i := range samples {

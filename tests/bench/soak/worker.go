@@ -26,20 +26,20 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// workerArgs is the worker's only argument.
+// workerArgs is passed to the worker process as a single JSON argument.
 type workerArgs struct {
 	Plan         RunPlan
 	Queue, Topic task.Task
 }
 
-// An outputLine is what the worker prints: samples, and its checksum at the end.
+// An outputLine is one line of worker output: either a sample or the final checksum.
 type outputLine struct {
 	Sample *ResourceSample `json:",omitempty"`
 	Sum    *EffectChecksum `json:",omitempty"`
 }
 
-// RunWorker is the process that the soak test checks for leaks. It consumes SQS and Kafka, and prints samples of its
-// own memory and goroutines. It ends when its input does.
+// RunWorker runs the worker that the soak test checks for leaks. It consumes from SQS and Kafka and periodically prints
+// its own memory usage and goroutine count. It shuts down when its input is closed.
 func RunWorker(ctx context.Context, arg string, in io.Reader, out io.Writer) error {
 	var w workerArgs
 	if err := json.Unmarshal([]byte(arg), &w); err != nil {
@@ -61,7 +61,7 @@ func RunWorker(ctx context.Context, arg string, in io.Reader, out io.Writer) err
 	ended := make([]error, len(consumers))
 	for i, c := range consumers {
 		running.Go(func() {
-			defer stop() // The test needs both consumers.
+			defer stop() // If either consumer exits, stop the other too.
 			ended[i] = c.Run(ctx)
 		})
 	}
@@ -72,17 +72,17 @@ func RunWorker(ctx context.Context, arg string, in io.Reader, out io.Writer) err
 	return errors.Join(errors.Join(ended...), err, lines.Encode(outputLine{Sum: &sum}))
 }
 
-// consumers returns one consumer for each transport. Each has a different recovery.
+// consumers returns one consumer per transport, each with a different recovery strategy.
 func (w workerArgs) consumers(l *effectCounter) ([]*consumer.Consumer, error) {
 	cfg := w.Queue.AWSConfig()
-	// Dead letters are part of the load, so hide the warnings about them.
+	// The load produces dead letters by design, so suppress the warnings about them.
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	records, err := dynamo.New(dynamodb.NewFromConfig(cfg), w.Queue.Table, dynamo.Config{})
 	if err != nil {
 		return nil, err
 	}
 	queue, err := sqs.New(awssqs.NewFromConfig(cfg), w.Queue.QueueURL, sqs.Config{
-		Logger: logger, WaitTime: time.Second, // The stop waits for the last poll.
+		Logger: logger, WaitTime: time.Second, // Keep polls short, because shutdown waits for the last one.
 	})
 	if err != nil {
 		return nil, err
@@ -109,8 +109,8 @@ func (w workerArgs) consumers(l *effectCounter) ([]*consumer.Consumer, error) {
 	return []*consumer.Consumer{first, second}, err
 }
 
-// An effectCounter counts the operations that have succeeded. If plant is set, it leaks that many bytes for each, to
-// prove that the test detects a leak.
+// An effectCounter counts successful operations. If plant is set, it leaks that many bytes per operation to verify that
+// the test detects leaks.
 type effectCounter struct {
 	mu    sync.Mutex
 	sum   EffectChecksum
@@ -118,8 +118,8 @@ type effectCounter struct {
 	kept  [][]byte
 }
 
-// runInStep calls run inside a dedupe.Step, as the recovery Lookup requires. The step returns a fixed id, because some
-// results are too long to be stored as one.
+// runInStep calls run inside a dedupe.Step, as Lookup recovery requires. The step returns a fixed ID because some
+// results are too long to be stored as an ID.
 func (c *effectCounter) runInStep(ctx context.Context, op *dedupe.Operation, r Request) (result string, err error) {
 	_, err = dedupe.Step(ctx, op, "pay", func(context.Context, string) (_ string, err error) {
 		result, err = c.run(op, r)
@@ -128,7 +128,7 @@ func (c *effectCounter) runInStep(ctx context.Context, op *dedupe.Operation, r R
 	return result, err
 }
 
-// inconclusiveLookup is never called, because the load interrupts no step.
+// inconclusiveLookup is never called, because the soak test never interrupts a step.
 func inconclusiveLookup(context.Context, reconcile.Query) (id string, found bool, err error) {
 	return "", false, errors.New("the soak does not track effects by key")
 }
@@ -153,7 +153,7 @@ func (c *effectCounter) checksum() EffectChecksum {
 	return c.sum
 }
 
-// printSamples prints what the process has, until the context ends.
+// printSamples periodically prints the process's resource usage until ctx is done.
 func printSamples(ctx context.Context, every time.Duration, l *effectCounter, lines *json.Encoder) error {
 	start := time.Now()
 	tick := time.NewTicker(every)
@@ -185,7 +185,8 @@ func takeSample() (ResourceSample, error) {
 	return ResourceSample{Heap: m.HeapAlloc, Resident: resident, Goroutines: runtime.NumGoroutine()}, err
 }
 
-// residentMemory is VmRSS. https://man7.org/linux/man-pages/man5/proc_pid_status.5.html
+// residentMemory returns the resident set size (VmRSS) in bytes. See
+// https://man7.org/linux/man-pages/man5/proc_pid_status.5.html.
 func residentMemory() (uint64, error) {
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {

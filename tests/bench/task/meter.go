@@ -16,23 +16,23 @@ import (
 	"time"
 )
 
-// runTimeout ends a run, because a contender that has lost a message would wait for it forever.
+// runTimeout limits the duration of a run. Without it, a contender that lost a message would wait forever.
 const runTimeout = 10 * time.Minute
 
-// A RunMeter counts the messages of a run and measures it.
+// A RunMeter counts handled messages and measures resource usage during a run.
 type RunMeter struct {
 	task    Task
 	stop    context.CancelFunc
-	profile *os.File // nil: none is asked for
+	profile *os.File // nil unless a CPU profile was requested
 	handled atomic.Int64
 	began   resourceUsage
-	first   atomic.Int64 // nanoseconds since 1970, of the first handled message
-	last    atomic.Int64 // and of the last that counts
+	first   atomic.Int64 // when the first message was handled, in Unix nanoseconds
+	last    atomic.Int64 // when the last measured message was handled, in Unix nanoseconds
 }
 
-// Main is the main function of each contender, a consumer program that the benchmark compares. It reads the [Task] from
-// the command line, calls run, and prints the measurements as JSON. The context ends once enough messages are handled.
-// run must then acknowledge them and return.
+// Main is the entry point of every contender (a consumer program being benchmarked). It reads the [Task] from the
+// command line, calls run, and prints the measurements as JSON. The context is canceled once enough messages have been
+// handled, at which point run must acknowledge them and return.
 func Main(run func(context.Context, Task, *RunMeter) error) {
 	if err := measureContender(run); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -81,7 +81,7 @@ func measureContender(run func(context.Context, Task, *RunMeter) error) error {
 	return m.report(os.Stdout)
 }
 
-// StartMeasuring starts the measurement: call it when all is set up, before the first message is asked for.
+// StartMeasuring starts the measurement. Call it after setup, before receiving the first message.
 func (m *RunMeter) StartMeasuring() {
 	if m.profile != nil {
 		if err := pprof.StartCPUProfile(m.profile); err != nil {
@@ -91,8 +91,8 @@ func (m *RunMeter) StartMeasuring() {
 	m.began = currentUsage()
 }
 
-// Handle is the handler of every contender. If the task has a provider, it pays there, and passes the charge as the
-// idempotency key. Otherwise it only counts.
+// Handle is the message handler shared by all contenders. If the task specifies a provider, Handle sends it the refund,
+// using the charge ID as the idempotency key. Otherwise it only counts the message.
 func (m *RunMeter) Handle(r Refund) (Receipt, error) {
 	if r.Charge == "" {
 		return Receipt{}, errors.New("a refund of nothing")
@@ -114,7 +114,7 @@ func (m *RunMeter) Handle(r Refund) (Receipt, error) {
 	return Receipt{ID: r.Charge}, nil
 }
 
-// HandleBody decodes a refund, and calls Handle.
+// HandleBody decodes a refund and passes it to Handle.
 func (m *RunMeter) HandleBody(body []byte) (Receipt, error) {
 	r, err := DecodeRefund(body)
 	if err != nil {
@@ -153,14 +153,15 @@ func currentUsage() resourceUsage {
 	return resourceUsage{time.Now(), cpu, m.Mallocs, m.TotalAlloc}
 }
 
-// ProcessCPUTime is the user and system time of this process so far.
+// ProcessCPUTime returns the total user and system CPU time that this process has used so far.
 func ProcessCPUTime() time.Duration {
 	var r syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &r) // cannot fail for the process itself
 	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
 }
 
-// peakMemory reads VmHWM. The maximum that getrusage reports is of no use, since a process inherits it from its parent.
+// peakMemory returns the peak resident set size (VmHWM) in bytes. It cannot use getrusage, because a process inherits
+// that maximum from its parent.
 func peakMemory() (uint64, error) {
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {
@@ -175,7 +176,7 @@ func peakMemory() (uint64, error) {
 	return kib << 10, nil
 }
 
-// processStartTime is when the driver started this process.
+// processStartTime returns the time at which the benchmark driver started this process.
 func processStartTime() (time.Time, error) {
 	ns, err := strconv.ParseInt(os.Getenv(EnvStartedAt), 10, 64)
 	if err != nil {
@@ -184,5 +185,5 @@ func processStartTime() (time.Time, error) {
 	return time.Unix(0, ns), nil
 }
 
-// EnvStartedAt is where the driver says when it started a contender, in nanoseconds since 1970.
+// EnvStartedAt is the environment variable in which the driver passes a contender its start time, in Unix nanoseconds.
 const EnvStartedAt = "CLAIMONCE_BENCH_STARTED"

@@ -14,17 +14,17 @@ import (
 // The crash benchmark compares consumer programs (contenders) by killing them in the middle of a refund. They all run
 // the handler in this file, which reports its progress over HTTP, so that each is killed at the same points.
 
-// CheckpointPath is where a handler tells the comparison how far it has come. The comparison kills the handler's
-// process there, or responds and lets it go on.
+// CheckpointPath is the URL path to which a handler reports its progress. The benchmark driver then either kills the
+// handler's process or responds to let it continue.
 const CheckpointPath = "/checkpoint"
 
-// The checkpoints of a handler.
+// These are the checkpoints at which a handler can be killed.
 const (
 	BeforeCall    = "before-call"
 	AfterResponse = "after-response"
 )
 
-// A RefundPayer is the handler of every contender in the comparison of crashes.
+// A RefundPayer is the handler that all contenders use in the crash benchmark.
 type RefundPayer struct {
 	Provider *fakebank.Client
 
@@ -34,13 +34,13 @@ type RefundPayer struct {
 
 // Payer returns the handler for the task's provider.
 func (t Task) Payer() RefundPayer {
-	const noTimeout = 0 // A kill is the only fault of a run.
+	const noTimeout = 0 // Kills must be the only source of failures in a run.
 	return RefundPayer{
 		Provider: fakebank.NewClient(t.Provider, noTimeout, nil), url: t.Provider, searchFirst: t.SearchFirst,
 	}
 }
 
-// Pay asks the provider for one refund, and returns the provider's id. key must be the same in every attempt.
+// Pay requests a refund from the provider and returns its ID. The key must be the same on every attempt.
 func (p RefundPayer) Pay(ctx context.Context, key string, r Refund) (id string, err error) {
 	if err := p.reportKillPoint(BeforeCall, r); err != nil {
 		return "", err
@@ -69,8 +69,8 @@ func (p RefundPayer) callProvider(ctx context.Context, key string, r Refund) (id
 	return receipt.ID, err
 }
 
-// reportKillPoint does not use the handler's context, because claimonce watches the HTTP requests of that context, and
-// would mistake this one for a call to the provider.
+// reportKillPoint notifies the driver that the handler reached a checkpoint. It avoids the handler's context because
+// claimonce traces HTTP requests made with that context and would mistake this one for a provider call.
 func (p RefundPayer) reportKillPoint(checkpoint string, r Refund) error {
 	query := url.Values{"name": {checkpoint}, "charge": {r.Charge}}
 	address := p.url + CheckpointPath + "?" + query.Encode()

@@ -1,5 +1,5 @@
-// Package task is the contract between the comparison's driver and its contenders. A contender is a process that gets a
-// [Task] as its only argument, handles that many messages, and prints a [Report].
+// Package task defines the contract between the benchmark driver and its contenders. A contender is a process that
+// takes a [Task] as its only argument, handles the specified number of messages, and prints a [Report].
 package task
 
 import (
@@ -19,51 +19,51 @@ import (
 
 // A Task tells a contender where its queue and table are, and how many messages to handle.
 type Task struct {
-	Variant  string // of a contender that has several
-	Messages int    // to handle, then the run is over
-	Workers  int    // handlers at a time
-	Profile  string // file for a profile of the CPU; none if empty
-	// Shared: other processes work on the same messages, and the run is over when standard input ends.
+	Variant  string // which variant to run, if the contender has several
+	Messages int    // number of messages to handle before exiting
+	Workers  int    // number of concurrent handlers
+	Profile  string // path to write a CPU profile to; empty disables profiling
+	// Shared indicates that other processes consume from the same source. The run then lasts until stdin is closed.
 	Shared bool
 
-	Endpoint, QueueURL, Table string // of SQS and DynamoDB
+	Endpoint, QueueURL, Table string // SQS and DynamoDB settings
 
-	Brokers           []string // of Kafka
+	Brokers           []string // Kafka broker addresses
 	Topic, DeadLetter string
 
-	// The rest is set only in the comparison of crashes.
+	// The remaining fields are set only in the crash benchmark.
 
-	Provider string // the URL of the payment provider, which the handler then calls
-	// SearchFirst makes the handler look for its key at the provider, and pay only if it finds nothing.
+	Provider string // URL of the payment provider that the handler calls
+	// SearchFirst makes the handler query the provider for its key first, and pay only if no payment is found.
 	SearchFirst bool
-	Database    string // the address of PostgreSQL
+	Database    string // PostgreSQL address
 }
 
-// Command returns the command that runs a contender's program on this task. Start it at once, because its start-up
-// time counts from this call.
+// Command returns the command that runs a contender's program on this task. Start it immediately, because startup time
+// is measured from this call.
 func (t Task) Command(ctx context.Context, program string) (*exec.Cmd, error) {
 	arg, err := json.Marshal(t)
 	if err != nil {
 		return nil, fmt.Errorf("the task: %w", err)
 	}
-	cmd := exec.CommandContext(ctx, program, string(arg)) //nolint:gosec // a program that the comparison has built
+	cmd := exec.CommandContext(ctx, program, string(arg)) //nolint:gosec // the benchmark built this program itself
 	cmd.Env = append(os.Environ(), EnvStartedAt+"="+strconv.FormatInt(time.Now().UnixNano(), 10))
 	return cmd, nil
 }
 
-// A Report is what a run cost the contender's process, from [RunMeter.StartMeasuring] to the end. Earlier work, such as
-// loading the configuration, counts only in StartUp.
+// A Report holds a contender's resource usage from [RunMeter.StartMeasuring] to the end of the run. Time spent before
+// that, such as on loading the configuration, is included only in StartUp.
 type Report struct {
-	CPU     float64 // seconds, user and system
+	CPU     float64 // user plus system CPU time, in seconds
 	Wall    float64 // seconds until the last message was handled
 	StartUp float64 // seconds from the start of the process until the first message was handled
 	Mallocs uint64
-	Bytes   uint64 // allocated
-	Peak    uint64 // bytes of memory that the process had at most
+	Bytes   uint64 // total bytes allocated
+	Peak    uint64 // peak resident memory, in bytes
 	Handled int
 }
 
-// Variants that a contender and its caller have to name alike.
+// These variant names are shared by the driver and the contenders.
 const (
 	OneReceive            = "one receive"
 	HandWrittenCompletion = "hand-written completion"
@@ -74,7 +74,7 @@ const (
 	Tenants               = "tenants"
 )
 
-// The variants of claimonce that choose a recovery.
+// These variants select the recovery strategy of the claimonce contender.
 const (
 	AtLeastOnce = "AtLeastOnce"
 	AtMostOnce  = "AtMostOnce"
@@ -83,27 +83,27 @@ const (
 	Void        = "Void"
 )
 
-// Operation names the work of every message.
+// Operation is the operation name used for all benchmark messages.
 const Operation = "refund"
 
-// KeyAttribute is the message attribute, and the record header, that holds an operation's key.
+// KeyAttribute is the name of the SQS message attribute or Kafka header that holds the idempotency key.
 const KeyAttribute = "Idempotency-Key"
 
-// TenantAttribute is the record header that names the tenant, in a run that has tenants.
+// TenantAttribute is the name of the Kafka header that identifies the tenant in multi-tenant runs.
 const TenantAttribute = "Tenant"
 
-// A Refund is what each message asks for.
+// A Refund is the body of a benchmark message.
 type Refund struct {
 	Charge string `json:"charge"`
 	Amount int    `json:"amount"`
 }
 
-// A Receipt is what a handler returns.
+// A Receipt is the result of handling a Refund.
 type Receipt struct {
 	ID string `json:"id"`
 }
 
-// DecodeRefund reads a message's body as every contender has to.
+// DecodeRefund parses a message body. Every contender must do this work.
 func DecodeRefund(body []byte) (Refund, error) {
 	var r Refund
 	if err := json.Unmarshal(body, &r); err != nil {
@@ -112,8 +112,8 @@ func DecodeRefund(body []byte) (Refund, error) {
 	return r, nil
 }
 
-// AWSConfig configures every contender's clients. All get claimonce's HTTP client, which keeps enough idle connections
-// and, unlike the SDK's default, loses no responses from fast servers.
+// AWSConfig returns the AWS configuration shared by all contenders. It uses claimonce's HTTP client, which keeps enough
+// idle connections and, unlike the SDK's default client, does not lose responses from very fast servers.
 func (t Task) AWSConfig() aws.Config {
 	return aws.Config{
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),

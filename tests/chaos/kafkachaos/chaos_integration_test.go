@@ -37,20 +37,20 @@ import (
 const (
 	lasts      = 2 * time.Minute
 	partitions = 8
-	most       = 4 // members at a time
+	most       = 4 // maximum number of concurrent group members
 )
 
-// A bank keeps a journal of what the workers do.
+// A bank is a fake payment provider that records the workers' requests.
 type bank struct {
 	mu     sync.Mutex
-	runs   map[string][]string // processes by operation
+	runs   map[string][]string // PIDs of the processes that ran each operation
 	paid   map[string]string   // downstream key by operation
 	killed map[string]bool
 	wrong  []string
 }
 
-// ServeHTTP takes what [pay] sends. A second run is right only if the process of the one before was killed in it: its
-// effect may not have happened, and the bank recognizes the key if it has.
+// ServeHTTP handles the requests sent by [pay]. An operation may run again only if every process that ran it earlier
+// was killed. In that case the payment may not have been made, and if it was, the bank recognizes the key.
 func (b *bank) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	id, key, process := q.Get("id"), q.Get("key"), q.Get("process")
@@ -73,7 +73,7 @@ func (b *bank) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	b.paid[id] = key
 }
 
-// A chaosTest is one group and what is around it.
+// A chaosTest holds one consumer group and the infrastructure needed to test it.
 type chaosTest struct {
 	t        *testing.T
 	protocol string
@@ -140,7 +140,7 @@ func newChaosTest(t *testing.T, protocol string) *chaosTest {
 		byBrokers+"="+brokers, byName+"="+s.name, byBank+"="+counter.URL,
 		"AWS_ENDPOINT_URL="+cloud.URL(), "AWS_REGION=us-east-1",
 		"AWS_ACCESS_KEY_ID=chaos", "AWS_SECRET_ACCESS_KEY=chaos")
-	// Each node hears of a new topic by itself, busy ones seconds later, and says until then that there is none.
+	// Retry indefinitely, because a busy broker can report a new topic as unknown for several seconds.
 	s.client, err = kgo.NewClient(kgo.SeedBrokers(strings.Split(brokers, ",")...), kgo.UnknownTopicRetries(-1))
 	if err != nil {
 		t.Fatal(err)
@@ -158,13 +158,13 @@ func (ct *chaosTest) makeTopics() {
 			_, err := admin.CreateTopic(ct.t.Context(), n, -1, nil, topic)
 			if err == nil || errors.Is(err, kerr.TopicAlreadyExists) {
 				break
-			} else if !errors.Is(err, kerr.InvalidReplicationFactor) { // a busy node
+			} else if !errors.Is(err, kerr.InvalidReplicationFactor) { // A busy broker returns this error temporarily.
 				ct.t.Fatal(err)
 			}
 			<-time.After(time.Second)
 		}
 	}
-	req := kmsg.NewPtrIncrementalAlterConfigsRequest() // the session of the newer protocol is a setting of the group
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest() // The newer protocol sets the session timeout per group.
 	r := kmsg.NewIncrementalAlterConfigsRequestResource()
 	r.ResourceType, r.ResourceName = kmsg.ConfigResourceTypeGroupConfig, ct.name
 	for name, v := range map[string]string{
@@ -199,7 +199,7 @@ func (ct *chaosTest) signal(p *subprocess.Process, sig syscall.Signal) {
 	}
 }
 
-// change makes one member join, stop, die or stand still.
+// change may stop, kill or pause a random member, and may then start new members.
 func (ct *chaosTest) change() {
 	ct.t.Helper()
 	i := ct.dice.IntN(len(ct.members))
@@ -210,7 +210,7 @@ func (ct *chaosTest) change() {
 		ct.signal(p, syscall.SIGTERM)
 		gone()
 	case 1:
-		ct.bank.mu.Lock() // no run of it may begin between this entry and its death
+		ct.bank.mu.Lock() // Keep the process from beginning a payment between being marked and being killed.
 		ct.bank.killed[strconv.Itoa(p.PID())] = true
 		ct.signal(p, syscall.SIGKILL)
 		ct.bank.mu.Unlock()
@@ -226,7 +226,7 @@ func (ct *chaosTest) change() {
 	}
 }
 
-// send asks for operations, for one in ten of them twice.
+// send produces records for n new operations, duplicating every tenth one.
 func (ct *chaosTest) send(n int) {
 	ct.t.Helper()
 	var all []*kgo.Record
@@ -247,7 +247,7 @@ func (ct *chaosTest) send(n int) {
 	}
 }
 
-// drain waits until the group has done all, and compares.
+// drain waits until the group has committed every record, then checks that each operation was paid once.
 func (ct *chaosTest) drain() {
 	ct.t.Helper()
 	for end := time.Now().Add(3 * time.Minute); ; <-time.After(time.Second) {
@@ -275,7 +275,7 @@ func (ct *chaosTest) drain() {
 		ct.sent, len(ct.bank.killed), again)
 }
 
-// lag is how many records are not committed.
+// lag returns the number of uncommitted records.
 func (ct *chaosTest) lag() (n int64) {
 	ct.t.Helper()
 	admin := kadm.NewClient(ct.client)

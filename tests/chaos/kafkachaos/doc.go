@@ -1,4 +1,4 @@
-// Package kafkachaos tests that every operation takes effect once on Apache Kafka. For two minutes under load, worker
-// processes join, stop, are killed or are paused every few seconds.
-// Start Kafka with tests/tools/kafka, then run go test -tags integration.
+// Package kafkachaos tests that every operation takes effect once on Apache Kafka. It runs a consumer group under load
+// for two minutes and starts, stops, kills or pauses a worker process every few seconds. To run it, start Kafka with
+// tests/tools/kafka, then run "go test -tags integration".
 package kafkachaos

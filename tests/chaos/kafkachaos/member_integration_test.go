@@ -25,17 +25,17 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// Variables of a member's environment.
+// These environment variables and settings configure a group member.
 const (
 	asMember  = "KAFKACHAOS_MEMBER" // the group's protocol
 	byBrokers = "KAFKACHAOS_BROKERS"
-	byName    = "KAFKACHAOS_NAME" // of group and topic
+	byName    = "KAFKACHAOS_NAME" // name of the consumer group and the topic
 	byBank    = "KAFKACHAOS_BANK"
 	table     = "chaos"
-	lease     = 15 * time.Second // longer than any pause, so that nobody takes over from a worker that lives
+	lease     = 15 * time.Second // longer than any pause, so that a live worker never loses its claim
 )
 
-// TestMain makes this program a worker where it is started as one.
+// TestMain runs a worker instead of the tests if the binary was started as a group member.
 func TestMain(m *testing.M) {
 	protocol := os.Getenv(asMember)
 	if protocol == "" {
@@ -45,7 +45,7 @@ func TestMain(m *testing.M) {
 	defer stop()
 	if err := member(ctx, protocol); err != nil {
 		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1) //nolint:gocritic // the process ends
+		os.Exit(1) //nolint:gocritic // the deferred call is not needed on exit
 	}
 }
 
@@ -82,7 +82,7 @@ func pay(ctx context.Context, op *dedupe.Operation, _ *queue.Message) (dedupe.Re
 	return dedupe.Result{}, err
 }
 
-// callBank tells the bank when a payment begins and when it is made.
+// callBank notifies the bank that a payment is starting, then makes the payment.
 func callBank(ctx context.Context, op *dedupe.Operation, key string) error {
 	for _, path := range []string{"/begin", "/pay"} {
 		q := url.Values{"id": {op.Key().ID}, "key": {key}, "process": {strconv.Itoa(os.Getpid())}}

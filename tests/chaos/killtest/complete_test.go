@@ -7,8 +7,8 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 )
 
-// The table has every point and every fault. A step takes effect twice only at a plain provider, and only under
-// AtLeastOnce or if the maximum latency was too short.
+// The table must cover every kill point and every fault. It may expect a step to take effect twice only if the provider
+// ignores keys and either the recovery is AtLeastOnce or a request exceeds the maximum latency.
 func TestTable(t *testing.T) {
 	t.Parallel()
 	points, faults, names := map[killpoint.Point]bool{}, map[fault]bool{}, map[string]bool{}

@@ -1,9 +1,9 @@
-// Package killtest kills workers with SIGKILL at each point of their flow, restarts them, and counts the payments in
-// the journal of a separate provider process.
+// Package killtest kills workers with SIGKILL at each stage of message processing, restarts them, and counts the
+// payments in the journal of a separate provider process.
 //
-// Package killpoint lists the 15 points, and table_test.go has the expected outcome for each point, recovery and kind
-// of provider. Where an operator must decide, the test looks the step up at the provider and resolves it. The workers
-// are the program in the folder subject, and two examples.
+// Package killpoint defines the 15 kill points, and table_test.go lists the expected outcome for each combination of
+// kill point, recovery and provider. When an outcome requires an operator, the test queries the provider and resolves
+// the step itself. The worker program is in the subject directory. To run the tests:
 //
 //	bash .ci/run faults/kill
 package killtest

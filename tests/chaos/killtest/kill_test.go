@@ -23,7 +23,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// atOnce is how many rows run at a time: they wait for leases most of the time.
+// atOnce is the number of test cases that run in parallel. It can be high because they spend most of their time waiting
+// for leases to expire.
 const atOnce = "24"
 
 func TestMain(m *testing.M) {
@@ -34,7 +35,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A worker killed at each point, or left without a response: one charge, and nothing left open.
+// Each case kills a worker or makes its provider request time out, lets the operation recover, and checks the payments
+// and the final record against the table.
 func TestKillPoints(t *testing.T) {
 	t.Parallel()
 	place := newPlace(t)
@@ -74,7 +76,7 @@ func (h *harness) send(ctx context.Context, t *testing.T) {
 	}
 }
 
-// awaitOutcome waits until the operation has its outcome, its messages are out, and the queue is empty.
+// awaitOutcome waits until the operation has an outcome, its outbox messages have been sent, and the queue is empty.
 func (h *harness) awaitOutcome(ctx context.Context, t *testing.T) store.Record {
 	t.Helper()
 	tick := time.NewTicker(200 * time.Millisecond)
@@ -100,7 +102,7 @@ func (h *harness) client() *fakebank.Client {
 	return fakebank.NewClient(h.provider, 10*time.Second, nil)
 }
 
-// arrived waits until no request is on its way to the provider any more.
+// arrived waits until the provider has no delayed requests pending.
 func (h *harness) arrived(ctx context.Context, t *testing.T) {
 	t.Helper()
 	if h.row.fault == 0 {
@@ -121,7 +123,7 @@ func (h *harness) arrived(ctx context.Context, t *testing.T) {
 	}
 }
 
-// endOf is "" while an operation has none.
+// endOf returns the operation's final outcome, or "" if it has not reached one yet.
 func endOf(rec store.Record) ending {
 	switch {
 	case rec.State == store.StateCompleted:
@@ -156,7 +158,7 @@ func (h *harness) empty(ctx context.Context, t *testing.T, queue string) bool {
 	return true
 }
 
-// compare looks at what really happened.
+// compare checks the record, effects and messages against the test case's expectations.
 func (h *harness) compare(ctx context.Context, t *testing.T, rec store.Record) {
 	t.Helper()
 	check := func(what string, got, want int) {
@@ -190,7 +192,7 @@ func (h *harness) compare(ctx context.Context, t *testing.T, rec store.Record) {
 	}
 }
 
-// sent counts outbox messages and their different keys.
+// sent returns the number of outbox messages sent and the number of distinct idempotency keys among them.
 func (h *harness) sent(ctx context.Context, t *testing.T) (all, different int) {
 	t.Helper()
 	keys := map[string]bool{}
@@ -211,7 +213,7 @@ func (h *harness) sent(ctx context.Context, t *testing.T) (all, different int) {
 	}
 }
 
-// wantResult checks that the stored result names an effect of the last step.
+// wantResult checks that the stored result contains the ID of one of the last step's effects.
 func (h *harness) wantResult(ctx context.Context, t *testing.T, rec store.Record, ids []string) {
 	t.Helper()
 	res, err := engine.FromClient(h.dedupe).ReplayResult(ctx, rec)

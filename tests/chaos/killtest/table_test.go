@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 )
 
-// These say what a later delivery, a reconciler or an operator does.
+// These constants describe how a later delivery, a reconciler or an operator recovers the operation.
 const (
 	runsFirst   = "The next delivery runs normally"
 	takenOver   = "The next delivery takes over after the lease"
@@ -41,7 +41,7 @@ const (
 	resolutionKept = "The next delivery finds the resolution in the record"
 )
 
-// table lists all rows.
+// table returns all test cases.
 func table() []row {
 	var all []row
 	for _, w := range workers() {
@@ -62,7 +62,7 @@ func table() []row {
 	return all
 }
 
-// expected is what the guarantees say, point by point.
+// expected returns the test case for killing w at k, with the outcome that claimonce guarantees.
 func (w worker) expected(k kill) row {
 	r := row{worker: w, kill: k, holds: w.steps / 2, effect: 1, runs: 1, end: completed}
 	if w.sends {
@@ -87,7 +87,8 @@ func (w worker) expected(k kill) row {
 	return r
 }
 
-// interrupted fills in the recovery from a kill between the claim and the outcome.
+// interrupted sets the expectations for a worker that is killed after claiming the operation but before storing its
+// outcome.
 func (r *row) interrupted(step int, done bool) {
 	r.runs = 2
 	switch {
@@ -117,7 +118,8 @@ func (r *row) interrupted(step int, done bool) {
 	}
 }
 
-// resolved fills in a resolution for the interrupted step. An attempt whose step is found does not count.
+// resolved sets the expectations for a resolved step. If the step is found to have taken effect, the interrupted
+// attempt is not counted.
 func (r *row) resolved(found bool, yes, no string) {
 	r.how = no
 	if found {
@@ -126,7 +128,7 @@ func (r *row) resolved(found bool, yes, no string) {
 	}
 }
 
-// reconciler returns the rows in which a reconciler is killed too, after the worker.
+// reconciler returns the test cases in which the worker is killed first and the reconciler is then killed too.
 func (w worker) reconciler(first kill) []row {
 	var rows []row
 	for p := killpoint.BeforeLookup; p <= killpoint.AfterResolution; p++ {
@@ -140,13 +142,13 @@ func (w worker) reconciler(first kill) []row {
 	return rows
 }
 
-// declined returns the rows of a payment that the provider declines.
+// declined returns the test cases in which the provider declines the payment.
 func (w worker) declined() []row {
 	after := row{
 		worker: w, kill: kill{point: killpoint.AfterCompletion}, declines: true,
 		holds: w.steps / 2, runs: 1, end: failed, how: failedYes,
 	}
-	if w.steps == 2 { // The hold stays, so the operation has not failed. Its attempts are reset for a redrive.
+	if w.steps == 2 { // The hold remains, so the operation is partial, not failed. Attempts are reset for a redrive.
 		after.runs, after.end = 0, partial
 	}
 	before := after
@@ -162,7 +164,7 @@ func (w worker) declined() []row {
 	return []row{before, after}
 }
 
-// faults returns the rows of a provider that does not respond in time.
+// faults returns the test cases in which the provider does not respond in time.
 func (w worker) faults() []row {
 	var rows []row
 	for _, f := range []fault{timeout, late, tooLate} {
@@ -184,40 +186,41 @@ func (w worker) faults() []row {
 	return rows
 }
 
-// A row says where a worker is killed, and what is there when another worker has done the rest.
+// A row is one test case. It specifies where a worker is killed and the expected state after another worker has
+// finished the operation.
 type row struct {
 	worker
-	kill            // zero if the provider has a fault
-	then     kill   // where the next process is killed while it reconciles; zero: nowhere
-	declines bool   // the provider declines the last step; points 7 and 8 are then around the write of that outcome
-	fault    fault  // of the provider in the last step; 0: none
-	how      string // for the document
+	kill            // zero if the case injects a provider fault instead
+	then     kill   // where a second process is killed during reconciliation, if at all
+	declines bool   // the last step is declined; the completion kill points then apply to storing the decline
+	fault    fault  // provider fault injected into the last step, if any
+	how      string // description of the expected recovery
 
 	holds       int // effects of the first of two steps
 	effect      int // effects of the last step, or entries in the application's table
-	runs        int // attempts of the record
-	voids       int // generation of the record: how often its keys were voided
-	sent        int // outbox messages, repeats with the same id included
-	resolutions int // how often an operator resolves it
+	runs        int // attempts counted in the record
+	voids       int // number of times the downstream keys were voided
+	sent        int // outbox messages sent, including duplicates with the same ID
+	resolutions int // number of operator resolutions
 	end         ending
 }
 
-// A fault is a way in which the provider does not respond in time.
+// A fault is a kind of provider delay that makes the client time out.
 type fault int
 
 const (
-	timeout fault = iota + 1 // it has paid, and the response comes when the client has given up
-	late                     // the request comes when the client has given up, and within the maximum latency
-	tooLate                  // the request comes after the reconciler has asked
+	timeout fault = iota + 1 // the provider pays, but responds after the client has timed out
+	late                     // the request arrives after the client times out, but within the maximum latency
+	tooLate                  // the request arrives after the reconciler's lookup
 )
 
-// String is how the row is named.
+// String returns the fault's name as used in subtest names.
 func (f fault) String() string { return [...]string{"none", "timeout", "late", "too-late"}[f] }
 
-// word is what makes the provider fail so.
+// word returns the payment reference suffix that triggers this fault in the provider.
 func (f fault) word() string { return [...]string{"", "-timeout", "-late", "-late"}[f] }
 
-// hold is how long the provider holds a request or a response back.
+// hold returns how long the provider delays the request or response.
 func (f fault) hold() time.Duration {
 	if f == tooLate {
 		return 20 * time.Second
@@ -225,26 +228,26 @@ func (f fault) hold() time.Duration {
 	return fakebank.DefaultHold
 }
 
-// ending is what becomes of the operation.
+// ending is the final outcome of an operation.
 type ending string
 
 const (
 	completed ending = "completed"
-	failed    ending = "failed"  // and its message is a dead letter
-	undecided ending = "unknown" // and on the operators' list, its message a dead letter
-	partial   ending = "partial" // the same, but the record is retryable
+	failed    ending = "failed"  // the message is dead-lettered
+	undecided ending = "unknown" // the record needs attention and the message is dead-lettered
+	partial   ending = "partial" // like undecided, but the record is retryable
 )
 
-// env is the value of [killpoint.Env] for a kill.
+// env returns the value of [killpoint.Env] that triggers k.
 func (r row) env(k kill) string {
 	n := max(k.step, 1)
 	if k.point == killpoint.BeforeStepStart && !r.recordsFirstStep() {
-		n-- // The first step has no write of its own.
+		n-- // The first step is not recorded in a separate write.
 	}
 	return k.point.String() + ":" + strconv.Itoa(n)
 }
 
-// at names the first kill.
+// at returns the name of the first kill point, including the step number if there are several steps.
 func (r row) at() string {
 	if r.steps < 2 || r.step == 0 {
 		return r.point.String()
@@ -252,7 +255,7 @@ func (r row) at() string {
 	return r.point.String() + "-" + strconv.Itoa(r.step)
 }
 
-// String names the row's test.
+// String returns the subtest name.
 func (r row) String() string {
 	name := fmt.Sprintf("%s/%s/%s/%d/", r.name, r.recovery, cmp.Or(r.kind, "transaction"), r.steps)
 	switch {
@@ -266,22 +269,22 @@ func (r row) String() string {
 	return name + r.at()
 }
 
-// A worker is one handler with one recovery and one kind of provider.
+// A worker is a combination of a handler, a recovery strategy and a kind of provider.
 type worker struct {
-	name     string // of the operation, which chooses the subject's handler
+	name     string // operation name, which selects the handler in the subject program
 	recovery recovery
-	kind     fakebank.KeyBehavior // "": its effect is a write in the completion's transaction
+	kind     fakebank.KeyBehavior // empty if there is no provider and the effect is a transactional write
 	steps    int
-	sends    bool // an outbox message
+	sends    bool // whether the handler sends an outbox message
 }
 
-// Names of operations.
+// Operation names.
 const (
 	subject = "subject"
-	call    = "pay" // Its handler is a consumer.Call, so its step has this name too.
+	call    = "pay" // This handler is a consumer.Call, so its step is also named "pay".
 )
 
-// A recovery is a value of the subject's flag -recovery.
+// A recovery is a value for the subject program's -recovery flag.
 type recovery string
 
 const (
@@ -318,26 +321,26 @@ func workers() []worker {
 	}
 }
 
-// reruns reports whether an interrupted step runs again without a resolution.
+// reruns reports whether an interrupted step is rerun without waiting for a reconciler or an operator.
 func (w worker) reruns() bool { return w.recovery == atLeastOnce || w.recovery == sameKey }
 
-// recordsFirstStep reports whether the first step gets a write of its own.
-// The claim of a Call names or starts its step.
+// recordsFirstStep reports whether the start of the first step is recorded in a separate write. A Call records its step
+// as part of the claim instead.
 func (w worker) recordsFirstStep() bool { return w.recovery != atLeastOnce && w.name != call }
 
-// hasLookups reports whether a reconciler asks about every step.
+// hasLookups reports whether the reconciler has a lookup function for every step.
 func (w worker) hasLookups() bool {
 	return w.recovery == lookup || w.recovery == void
 }
 
-// A kill is a point, and for the points of a step, the step's number.
+// A kill specifies where to kill a worker: a kill point and, if the point is within a step, the step number.
 type kill struct {
 	point killpoint.Point
 	step  int
 }
 
-// kills lists where the worker is killed. Before its first effect and after its outcome, a worker with two steps does
-// the same as a worker with one, so those points are left out.
+// kills returns the points at which to kill w. For a two-step worker, it omits the points before the first effect and
+// after the outcome is stored, where the behavior is the same as with one step.
 func (w worker) kills() []kill {
 	if w.steps == 2 {
 		return []kill{
@@ -354,7 +357,7 @@ func (w worker) kills() []kill {
 		case p == killpoint.BeforeStepStart && !w.recordsFirstStep():
 		case p == killpoint.BeforeHandler && w.name == call: // A Call has no code before its step.
 		case (p < killpoint.AfterClaim || p > killpoint.BeforeCompletion) && w.name == call && w.reruns():
-			// Without an open claim the recovery plays no part, and the Call under Lookup is killed there.
+			// Recovery is irrelevant while no claim is held, and the Call with Lookup already covers these points.
 		case p >= killpoint.BeforeStepStart && p <= killpoint.AfterEffect:
 			if w.steps > 0 {
 				all = append(all, kill{p, 1})
@@ -366,14 +369,15 @@ func (w worker) kills() []kill {
 	return all
 }
 
-// interrupts returns the step whose end the record does not know after the kill, or 0. done says if it took effect.
+// interrupts returns the number of the step whose outcome is left unrecorded by the kill, or 0 if there is none. done
+// reports whether that step took effect.
 func (w worker) interrupts(k kill) (step int, done bool) {
 	switch k.point {
 	case killpoint.AfterClaim:
-		if w.name == call && w.hasLookups() { // The claim has marked the step.
+		if w.name == call && w.hasLookups() { // The claim already marked the step as started.
 			return 1, false
 		}
-	case killpoint.BeforeStepStart: // The write that starts a step also saves the end of the step before.
+	case killpoint.BeforeStepStart: // The write that starts a step also stores the previous step's result.
 		return k.step - 1, k.step > 1
 	case killpoint.BeforeEffect:
 		return k.step, false

@@ -1,3 +1,4 @@
-// Package lambda runs examples/lambda as a real process on two emulators of AWS Lambda, and kills and freezes it. The
-// bank ignores keys, so its own list of payments shows any second payment. Run it with: bash .ci/run faults/lambda
+// Package lambda runs examples/lambda as a real process on two AWS Lambda emulators, killing and freezing it
+// mid-payment. The fake bank ignores idempotency keys, so any duplicate shows up in its list of payments. Run the tests
+// with "bash .ci/run faults/lambda".
 package lambda

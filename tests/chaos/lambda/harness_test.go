@@ -38,19 +38,19 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// timeout is the function's, in seconds. The visibility timeout is the same, which is the least that AWS allows.
+// timeout is the function timeout in seconds. It is also used as the visibility timeout, the minimum that AWS allows.
 const timeout = 15
 
 type object = map[string]any
 
-// A harness has a queue, its dead-letter queue and a table on ministack, and a bank.
+// A harness provides a fake bank, plus a queue, a dead-letter queue and a table on ministack.
 type harness struct {
 	*testing.T
 
 	endpoint, name    string
 	url, arn, deadURL string
 	fifo              bool
-	log               string // the path of the function's output
+	log               string // path of the file that captures the function's output
 	queues            *sqs.Client
 	records           *dynamo.Store
 	bank              *bank
@@ -106,7 +106,7 @@ func (h *harness) createQueue(name string, attributes map[string]string) (url, a
 	return url, must(sqsconfig.GetAttributes(h.Context(), h.queues, url))["QueueArn"]
 }
 
-// bootstrap is the function's program. The shell becomes the example, so $$ is the example's process id.
+// bootstrap returns the function's bootstrap script. The script execs the example, so $$ is the example's PID.
 func (h *harness) bootstrap() string {
 	return fmt.Sprintf(`#!/bin/sh
 export DEMO=1 BANK_URL=%s/$$ QUEUE_URL=%s CLAIMONCE_TABLE=%s AWS_ENDPOINT_URL=%s
@@ -114,7 +114,7 @@ exec %q >>%q 2>&1
 `, h.bank.url, h.url, h.name, h.endpoint, need(h.T, "CLAIMONCE_LAMBDA_EXAMPLE"), h.log)
 }
 
-// send makes one call, so that the orders arrive in one batch. Each order is its own key.
+// send sends the orders in a single call so that they arrive in one batch. Each order's name is its idempotency key.
 func (h *harness) send(orders ...string) {
 	in := &sqs.SendMessageBatchInput{QueueUrl: &h.url}
 	for i, order := range orders {
@@ -144,7 +144,7 @@ func (h *harness) isEmpty() bool {
 	return a.Int("ApproximateNumberOfMessages")+a.Int("ApproximateNumberOfMessagesNotVisible") == 0
 }
 
-// deadLetters returns each key once.
+// deadLetters returns the distinct idempotency keys in the dead-letter queue, sorted.
 func (h *harness) deadLetters() (keys []string) {
 	for _, m := range h.receive(h.deadURL) {
 		keys = append(keys, aws.ToString(m.MessageAttributes[queue.DefaultKeyAttribute].StringValue))
@@ -168,22 +168,23 @@ func (h *harness) until(what string, done func() bool) {
 	h.Logf("waited %v for %s", time.Since(began).Round(time.Second), what)
 }
 
-// The first request for each of these orders meets a fault.
+// The bank injects a fault into the first request for each of these orders.
 const (
 	unavailableOnce    = "unavailable-once"
 	killedAfterPaying  = "killed-after-paying"
 	killedBeforePaying = "killed-before-paying"
-	noResponse         = "no-response"         // The bank pays, and the handler's context ends.
-	frozenAfterPaying  = "frozen-after-paying" // The process stops, and the function times out.
+	noResponse         = "no-response"         // The bank pays but never responds, so the handler times out.
+	frozenAfterPaying  = "frozen-after-paying" // The process gets SIGSTOP, so the function times out.
 )
 
-// A bank is a provider that ignores keys. Each path begins with the caller's process id, so that it can be killed.
+// A bank is a provider that ignores idempotency keys. Each request path starts with the caller's PID so that the bank
+// can kill or freeze the caller.
 type bank struct {
 	t        *testing.T
 	url      string
 	provider *fakebank.Provider
-	seen     sync.Map // by order
-	injected sync.Map // by fault
+	seen     sync.Map // orders that have been requested at least once
+	injected sync.Map // faults that have been injected
 }
 
 func newBank(t *testing.T) *bank {
@@ -197,7 +198,7 @@ func newBank(t *testing.T) *bank {
 
 func (b *bank) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	pid, path, _ := strings.Cut(r.URL.Path[1:], "/")
-	body, _ := io.ReadAll(r.Body) // The provider rejects half a body.
+	body, _ := io.ReadAll(r.Body) // On a read error, the provider rejects the truncated body.
 	r.URL.Path, r.Body = "/"+path, io.NopCloser(bytes.NewReader(body))
 	var p fakebank.Payment
 	_ = json.Unmarshal(body, &p) // A lookup function's request has no body.
@@ -224,13 +225,13 @@ func (b *bank) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		b.provider.ServeHTTP(w, r)
 		return
 	}
-	<-r.Context().Done() // The caller has died or given up.
+	<-r.Context().Done() // Wait until the caller dies or times out.
 	b.injected.Store(fault, true)
 }
 
 func (b *bank) signal(pid string, s syscall.Signal) {
 	p := must(os.FindProcess(must(strconv.Atoi(pid))))
-	b.t.Cleanup(func() { _ = p.Kill() }) // A failed test must leave no stopped process.
+	b.t.Cleanup(func() { _ = p.Kill() }) // Don't leave a frozen process behind if the test fails.
 	if err := p.Signal(s); err != nil {
 		b.t.Errorf("signal %q: %v", s, err)
 	}
@@ -243,7 +244,7 @@ func (b *bank) hasInjected(fault string) bool {
 
 func (b *bank) paid() []string { return b.provider.PaidReferences() }
 
-// call sends JSON to Lambda's API. The SDK for it would be a large dependency for three calls.
+// call sends a JSON request to the Lambda API. The Lambda SDK is too large a dependency for so few calls.
 func call(ctx context.Context, method, url string, in any) (status int, body []byte) {
 	req := must(http.NewRequestWithContext(ctx, method, url, bytes.NewReader(must(json.Marshal(in)))))
 	resp := must(http.DefaultClient.Do(req)) //nolint:bodyclose // The next line closes it.
@@ -293,13 +294,13 @@ func (h *harness) startEmulator() emulator {
 		"AWS_REGION=us-east-1", "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
 		fmt.Sprint("AWS_LAMBDA_FUNCTION_TIMEOUT=", timeout),
 	}
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // It then ends the function's process.
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // This also stops the function.
 	cmd.WaitDelay = 5 * time.Second
 	must(0, cmd.Start())
 	h.Cleanup(func() { _ = cmd.Wait() })
 	for _, address := range []string{e.address, runtimeAPI} {
 		h.until("the emulator to listen", func() bool { return listens(address) })
-		// Its default is all interfaces. On Linux, that includes 127.0.0.2.
+		// By default the emulator listens on all interfaces, which on Linux includes 127.0.0.2.
 		if listens(strings.Replace(address, "127.0.0.1", "127.0.0.2", 1)) {
 			h.Fatalf("the emulator listens beyond %s", address)
 		}
@@ -318,7 +319,8 @@ func listens(address string) bool {
 	return err == nil && conn.Close() == nil
 }
 
-// invoke reports success. The emulator responds to an error or a timeout with status 200 too, but not with null.
+// invoke invokes the function and reports whether it succeeded. The emulator returns status 200 even for errors and
+// timeouts, so only a body of "null" indicates success.
 func (e emulator) invoke(event object) bool {
 	url := "http://" + e.address + "/2015-03-31/functions/function/invocations"
 	status, body := call(e.Context(), http.MethodPost, url, event)
@@ -326,7 +328,7 @@ func (e emulator) invoke(event object) bool {
 	return status == http.StatusOK && string(body) == "null"
 }
 
-// poll delivers one batch. After a success it deletes all of its messages, as Lambda does.
+// poll delivers one batch to the function. If the invocation succeeds, it deletes the whole batch, as Lambda does.
 func (e emulator) poll() {
 	batch := e.receive(e.url)
 	var records []object
@@ -343,7 +345,7 @@ func (e emulator) poll() {
 	if len(batch) == 0 || !e.invoke(object{"Records": records}) {
 		return
 	}
-	for _, m := range batch { // The function has deleted it already, unless it is at fault.
+	for _, m := range batch { // A correct function has already deleted these messages.
 		_, _ = e.queues.DeleteMessage(e.Context(),
 			&sqs.DeleteMessageInput{QueueUrl: &e.url, ReceiptHandle: m.ReceiptHandle})
 	}

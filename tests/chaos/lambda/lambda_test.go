@@ -37,7 +37,7 @@ func TestAScheduleCompletesARefundWhoseMessageIsGone(t *testing.T) {
 	e := h.startEmulator()
 	h.send(killedAfterPaying)
 	h.until("the crash", func() bool { e.poll(); return h.bank.hasInjected(killedAfterPaying) })
-	h.until("a scheduled run to complete the record", func() bool { // Nobody polls any more.
+	h.until("a scheduled run to complete the record", func() bool { // The queue is no longer polled.
 		e.invoke(object{"detail-type": "Scheduled Event", "source": "aws.events"})
 		return h.state(killedAfterPaying) == store.StateCompleted
 	})
@@ -46,7 +46,8 @@ func TestAScheduleCompletesARefundWhoseMessageIsGone(t *testing.T) {
 	}
 }
 
-// payThroughFaults gives each fault a round of its own. Otherwise one crash could hide the next fault.
+// payThroughFaults injects every fault and checks that each refund is paid once. Each fault gets its own batch, because
+// otherwise one crash could mask the next fault.
 func (h *harness) payThroughFaults(poll func()) {
 	rounds := [][]string{{"plain", "plain", "declined", unavailableOnce, "declined", "last"}}
 	faults := []string{killedAfterPaying, killedBeforePaying, noResponse, frozenAfterPaying}
@@ -73,7 +74,8 @@ func (h *harness) payThroughFaults(poll func()) {
 	}
 }
 
-// wantPaid checks the order only on a FIFO queue.
+// wantPaid checks that exactly the given orders were paid and completed. On a FIFO queue, it also checks their
+// sequence.
 func (h *harness) wantPaid(want []string) {
 	got := h.bank.paid()
 	if !h.fifo {

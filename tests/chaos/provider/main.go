@@ -1,9 +1,10 @@
-// Command provider is a payment provider that can fail in every way, for the kill tests and the chaos test:
+// Command provider is a fake payment provider with injectable faults, used by the kill tests and the chaos test:
 //
 //	go run ./tests/chaos/provider -kind voids -addr 127.0.0.1:4600 -journal payments.jsonl
 //
-// It prints its URL and records its payments in the journal, which a later run continues. A payment's reference chooses
-// the failure: see fakebank.Payment. It has no access control, so it listens only on the loopback interface.
+// It prints its URL and appends payments to the journal, which persists across restarts. A payment's reference selects
+// the fault to inject; see fakebank.Payment. The server has no access control, so it listens only on the loopback
+// interface.
 package main
 
 import (

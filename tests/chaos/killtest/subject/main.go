@@ -1,6 +1,6 @@
-// Command subject is the worker that the tests of package killtest run as a process. Its queue, store and HTTP client
-// are wrapped, so that it dies by SIGKILL at the point that its environment names. The tests then count its payments.
-// Its flags choose the handler, the recovery and the steps.
+// Command subject is the worker process that package killtest runs. It wraps its queue, store and HTTP client so that
+// it kills itself with SIGKILL at the kill point set in its environment. Flags select the handler, the recovery
+// strategy and the steps.
 package main
 
 import (
@@ -28,7 +28,7 @@ import (
 // clientTimeout is long enough for a busy machine, and well below the delay of a late request.
 const clientTimeout = time.Second
 
-// maxLatency is the client's timeout, the provider's longest delay and a margin.
+// maxLatency is the sum of the client timeout, the provider's default delay and a safety margin.
 const maxLatency = clientTimeout + fakebank.DefaultHold + time.Second
 
 func main() { testsetup.RunUntilSignal("subject", run) }
@@ -61,7 +61,7 @@ func run(ctx context.Context, args []string, stdout, _ io.Writer) error {
 	p.tables = dynamodb.NewFromConfig(env)
 	cfg := testsetup.ShortenTimeouts(consumer.Config{
 		Operation: *operation,
-		Source:    kill.WrapSource(sqs.Queue(*queue, sqs.Config{WaitTime: time.Second})), // A short poll stops soon.
+		Source:    kill.WrapSource(sqs.Queue(*queue, sqs.Config{WaitTime: time.Second})), // for a fast shutdown
 		Store:     kill.WrapStore(dynamo.Table(*table)),
 		Handler:   consumer.JSON(killpoint.WrapHandler(kill, p.handle)),
 		Recovery:  p.recovery(),

@@ -51,7 +51,7 @@ func (p *payoutHandlers) handle(ctx context.Context, op *dedupe.Operation, req p
 	}
 	if p.hasReserveStep {
 		hold := req
-		hold.Reference = stepReserve // The journal tells the steps apart by this reference, which injects no fault.
+		hold.Reference = stepReserve // This reference identifies the hold in the journal and triggers no fault.
 		if _, err := p.runPaymentStep(ctx, op, stepReserve, hold); err != nil {
 			return "", err
 		}
@@ -85,7 +85,8 @@ func (p *payoutHandlers) pay(ctx context.Context, key string, req payoutRequest)
 	return paid.ID, err
 }
 
-// recovery returns no recovery for an unknown choice, so the consumer fails to start.
+// recovery returns the strategy selected by -recovery. For an unrecognized name it returns the zero value, which makes
+// the consumer fail to start.
 func (p *payoutHandlers) recovery() dedupe.Recovery {
 	find, void := lookupFunc(p.provider.Find), lookupFunc(p.provider.Void)
 	reserve, pay := reconcile.Step(stepReserve, find), reconcile.Step(stepPay, find)
