@@ -72,7 +72,7 @@ func TestStoreKeepsItsTableUnderAnotherSearchPath(t *testing.T) {
 		t.Errorf("got %d messages and error %v, want 1 message", sent, err)
 	}
 
-	for range 2 { // Without LOCAL, the duplicate meets the search_path on the pool's connection.
+	for range 2 { // SET without LOCAL persists on the pooled connection, so it also affects the duplicate call.
 		_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 			return postgres.Tx(ctx, op, func(tx pgx.Tx) (int64, error) {
 				_, err := tx.Exec(ctx, elsewhere+`; INSERT INTO entries (key) VALUES ('')`)

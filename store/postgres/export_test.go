@@ -4,10 +4,11 @@ package postgres
 
 import "time"
 
-// AdvanceSweepWatch lets d pass for the warning about expired records. Fake time does not work with a real server.
+// AdvanceSweepWatch makes the monitor that warns about expired records behave as if d had elapsed. Tests need it
+// because they cannot use a fake clock with a real server.
 func (s *Store) AdvanceSweepWatch(d time.Duration) {
 	s.sweepMonitor.nextCheck = s.sweepMonitor.nextCheck.Add(-d)
 }
 
-// SetSweepCheckTimeout keeps a busy machine from failing a check.
+// SetSweepCheckTimeout overrides the sweep monitor's timeout so that its check does not time out on a busy machine.
 func (s *Store) SetSweepCheckTimeout(d time.Duration) { s.sweepMonitor.timeout = d }

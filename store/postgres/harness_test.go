@@ -30,7 +30,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
-// A bank is a store and the application's table of entries, in a schema of their own.
+// A bank is a test fixture that holds a store and an application table of ledger entries in an isolated schema.
 type bank struct {
 	pool   *pgxpool.Pool
 	store  *postgres.Store
@@ -61,7 +61,8 @@ type execer interface {
 	Exec(ctx context.Context, statement string, args ...any) (pgconn.CommandTag, error)
 }
 
-// applyMigrations sends no COMMIT, which the proxy of some tests would cut.
+// applyMigrations executes the migration files directly. It avoids an explicit COMMIT because some tests use a proxy
+// that drops the connection when it sees one.
 func applyMigrations(t *testing.T, db execer) {
 	t.Helper()
 	names, err := fs.Glob(postgres.Migrations(), "*")
@@ -80,7 +81,8 @@ func (b bank) do(t *testing.T, key store.Key, h handler) (int64, error) {
 	return reply.Value, err
 }
 
-// bookEach books n entries at once, and repeats a call while again says so. Each caller must get its only entry's id.
+// bookEach inserts n entries concurrently, retrying each failed call as long as again returns true for its error. It
+// then checks that each entry was inserted exactly once and that its caller received the right ID.
 func (b bank) bookEach(t *testing.T, n int, h handler, again func(error) bool) {
 	t.Helper()
 	ids := make([]int64, n)
@@ -127,7 +129,7 @@ func wantErr(t *testing.T, got, want error) {
 	}
 }
 
-// A booker returns a handler that inserts an entry and calls then inside the transaction.
+// A booker returns a handler that inserts an entry and, before the transaction ends, runs the given callback.
 type booker func(b bank, then func() error) handler
 
 func succeed() error { return nil }
@@ -160,23 +162,24 @@ type fault int
 
 const (
 	none         fault = iota
-	loseRequest        // the connection breaks before the request
-	loseResponse       // the request goes out, and the connection breaks while the server works on it
+	loseRequest        // the connection drops before the request is sent
+	loseResponse       // the request is sent, but the connection drops before the response arrives
 	goSilent           // the request is lost, and the server never learns that the client is gone
 )
 
-// A proxy sits on a pool's sockets. It applies its faults in turn to the requests that contain the marker.
+// A proxy wraps a pool's network connections to inject faults. Each request that contains marker gets the next fault in
+// the list, which repeats when exhausted.
 type proxy struct {
 	marker string
 	faults []fault
 	seen   atomic.Int64
-	silent atomic.Value // the net.Conn that stays open
+	silent atomic.Value // the net.Conn that goSilent leaves open
 }
 
 const (
 	aCommit = "commit\x00"
-	aCancel = "\x04\xd2\x16\x2e" // pgx tries to cancel the statement of a broken connection. That is lost too.
-	aRecord = `"revision":`      // Outside a transaction, the statement commits by itself.
+	aCancel = "\x04\xd2\x16\x2e" // pgx sends a cancel request when a connection breaks; the proxy drops that too.
+	aRecord = `"revision":`      // Matches a record write, which autocommits outside a transaction.
 )
 
 var errCut = errors.New("the proxy cut the connection")

@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/store/internal/fieldtest"
 )
 
-// A later version must find these rows by their ids, read them, and write them alike.
+// Future versions must stay compatible with rows written by v0.1: they must derive the same row IDs, decode the
+// records, and encode them identically.
 func TestRowsOfVersion01(t *testing.T) {
 	t.Parallel()
 	var rows []struct {
@@ -29,7 +30,7 @@ func TestRowsOfVersion01(t *testing.T) {
 	if err != nil || json.Unmarshal(data, &rows) != nil || len(rows) == 0 {
 		t.Fatalf("got no rows: %v", err)
 	}
-	attention := map[string]store.AttentionReason{ // These are stored as numbers.
+	attention := map[string]store.AttentionReason{ // Attention reasons are stored as numbers.
 		"exhausted": store.AttentionExhausted, "unknown": store.AttentionUnknown,
 		"declined": store.AttentionUnknown | store.AttentionDeclined, "refused": store.AttentionUnavailable,
 	}
@@ -48,14 +49,14 @@ func TestRowsOfVersion01(t *testing.T) {
 	}
 }
 
-// plain removes the differences that jsonb makes, such as the order of members.
+// plain round-trips columns through JSON so that comparisons ignore differences introduced by jsonb, such as key order.
 func plain(columns []any) (v any) {
 	text, _ := json.Marshal(columns)
 	_ = json.Unmarshal(text, &v)
 	return v
 }
 
-// The DynamoDB store has the same test, so both stores use the same names.
+// The DynamoDB store has an equivalent test, which ensures that both stores use the same field names.
 func TestMembersAreNamedByTheStoredTags(t *testing.T) {
 	t.Parallel()
 	for path, rec := range fieldtest.RecordPerField(t) {
@@ -79,7 +80,8 @@ func TestEveryStoredNameIsPinned(t *testing.T) {
 	}
 }
 
-// hasMember follows a path such as "steps.name" through objects, and through the first element of arrays.
+// hasMember reports whether v has a value at a dotted path such as "steps.name". In an array, it looks only at the
+// first element.
 func hasMember(v any, path string) bool {
 	if path == "" {
 		return v != nil

@@ -27,7 +27,7 @@ import (
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
-// A payer is a provider that ignores idempotency keys, so only the record keeps it from paying twice.
+// A payer is a fake payment provider that ignores idempotency keys, so only the record prevents a double payment.
 type payer struct{ payments int }
 
 func (p *payer) pay(context.Context, *dedupe.Operation) (int64, error) {
@@ -41,7 +41,8 @@ func (p *payer) payInStep(ctx context.Context, op *dedupe.Operation) (int64, err
 	})
 }
 
-// process returns the bank as another process sees it. Its client soon gives up on an outcome that it cannot write.
+// process simulates a separate process by creating a new store and client on pool. The client has a short outcome
+// timeout, so it gives up quickly if it cannot write an outcome.
 func process(t *testing.T, pool *pgxpool.Pool, recovery dedupe.Recovery, cfg dedupe.Config) bank {
 	t.Helper()
 	dedupetest.EngineTimeoutsOf(&cfg).OutcomeTimeout, cfg.Logger = time.Second, slog.New(slog.DiscardHandler)
@@ -49,7 +50,7 @@ func process(t *testing.T, pool *pgxpool.Pool, recovery dedupe.Recovery, cfg ded
 	return bank{pool, store, dedupetest.NewClient(t, store, recovery, cfg)}
 }
 
-// try is do for a caller that stops waiting.
+// try is like do, but with a timeout.
 func (b bank) try(t *testing.T, patience time.Duration, h handler) error {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -87,7 +88,7 @@ func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
 			if at(address).try(t, 15*time.Second, provider.pay) == nil {
 				t.Error("got a success without the standby")
 			}
-			// No session leaks.
+			// No session may be left waiting for replication.
 			pair.WaitUntil(`SELECT count(*) = 0 FROM pg_stat_activity WHERE wait_event = 'SyncRep'`)
 			pair.Promote()
 			_, err := at(pair.StandbyURL).do(t, key, provider.pay)
@@ -154,7 +155,8 @@ func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
 	})
 }
 
-// After a restart, the primary shows the commits that were still waiting.
+// When the primary restarts, commits that were still waiting for the standby become visible even though they have not
+// been replicated.
 func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -189,7 +191,7 @@ func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
 	}
 }
 
-// afterClaim is a pgx.QueryTracer that calls a function when an INSERT has returned.
+// afterClaim is a pgx.QueryTracer that calls the function after each INSERT returns.
 type afterClaim func()
 
 func (afterClaim) TraceQueryStart(ctx context.Context, _ *pgx.Conn, q pgx.TraceQueryStartData) context.Context {
@@ -246,7 +248,8 @@ func TestStoreKeepsTheContractWithAStandby(t *testing.T) {
 	}
 }
 
-// An outage is a bank whose standby a test cuts off. The pool in observer stays free for looking at the primary.
+// An outage is a fixture for tests that disconnect the standby. Its observer has a separate pool, so the test can still
+// query the primary while the store's connections are blocked.
 type outage struct {
 	*pooltest.ReplicaPair
 	bank
@@ -262,7 +265,7 @@ func newOutage(t *testing.T, recovery dedupe.Recovery, cfg dedupe.Config) outage
 	return o
 }
 
-// await ends the test if the records on the primary never meet the condition.
+// await waits until the records on the primary satisfy the SQL condition, and fails the test after a minute.
 func (o outage) await(t *testing.T, condition string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -274,7 +277,7 @@ func (o outage) await(t *testing.T, condition string) {
 	}
 }
 
-// endAfterOutcome keeps the standby away until the handler's outcome is on the primary.
+// endAfterOutcome calls run and reconnects the standby only after the handler's outcome is written to the primary.
 func (o outage) endAfterOutcome(t *testing.T, run func()) {
 	t.Helper()
 	var caller sync.WaitGroup
@@ -335,7 +338,7 @@ func TestClaimIsGivenUpWhileManyCallsWaitForTheStandby(t *testing.T) {
 	for i := range 40 {
 		others.Go(func() { _, _ = o.do(t, numbered(i), new(payer).pay) })
 	}
-	o.await(t, `count(*) > 8`) // more than the pool has connections
+	o.await(t, `count(*) > 8`) // more claims than the pool has connections
 	leave()
 	first.Wait()
 	o.ReconnectStandby()

@@ -67,7 +67,7 @@ func TestCheckSaysWhatToFix(t *testing.T) {
 	}
 }
 
-// The stored names come from the fields' tags. If this test fails after a rename, restore the tag.
+// Stored field names come from struct tags. If this test fails after you rename a field, restore the original tag.
 func TestStoredFormIsReadableAndStable(t *testing.T) {
 	t.Parallel()
 	stored, err := os.ReadFile("../../tests/compat/v0.1/postgres.json")
@@ -128,7 +128,8 @@ func TestStoreKeepsTheContractWhenCommitsAreLost(t *testing.T) {
 	}
 }
 
-// repeating treats a lost call as the client does: it repeats the call, and takes its own revision for a success.
+// repeating wraps a store and handles a dropped connection the way the client does: it retries the write, and reports
+// success if it finds its own revision already stored.
 type repeating struct{ *postgres.Store }
 
 func (r repeating) CompareAndSwap(
@@ -146,12 +147,14 @@ func (r repeating) CompareAndSwap(
 	return current, err
 }
 
-// If one of its processes is killed, PostgreSQL ends all others and recovers from its log. So the test runs alone.
+// This test cannot run in parallel, because killing one backend makes PostgreSQL terminate all the others and recover
+// from its write-ahead log.
 func TestEachEntryIsBookedOnceWhenTheServerCrashes(t *testing.T) {
 	basetest.SkipIfShort(t)
 	onBothDrivers(t, func(t *testing.T, book booker) {
 		b := newBank(t)
-		// Three COMMITs kill their own process. A folder remembers each, because the database will not.
+		// Three of the COMMITs kill their own backend, once each. Each kill is recorded by creating a directory,
+		// because the crash would roll back anything written to the database.
 		b.atCommit(t, `IF NEW.key IN ('10', '30', '50') THEN EXECUTE format(
 			$q$COPY (SELECT WHERE false) TO PROGRAM '! mkdir ../%s.%s || kill -9 %s'$q$,
 			current_schema, NEW.key, pg_backend_pid()); END IF`)
@@ -203,7 +206,7 @@ func TestBrowseFiltersAndPages(t *testing.T) {
 		"!!b": {States: unknown, ClaimedBefore: now, Limit: 1},
 	} {
 		var got []string
-		q.OnUnreadable = func(string, error) { got = append(got, "!") } // the corrupt one and the newer one
+		q.OnUnreadable = func(string, error) { got = append(got, "!") } // the "corrupt" and "newer" records
 		for more := true; more; more = q.Cursor != "" {
 			q.Full = true
 			page, err := b.store.List(t.Context(), q)
@@ -255,7 +258,7 @@ func TestSweepDeletesOnlyExpiredRecords(t *testing.T) {
 		b.put(t, rec)
 	}
 	pgtest.MustExec(t, b.pool, `UPDATE claimonce_records SET sweep_after = $1`, old)
-	// The rows that must stay fill more than one batch, so a sweeper that did not postpone them would never end.
+	// Add more than one batch of rows that must be kept, so that Sweep would loop forever if it did not postpone them.
 	pgtest.MustExec(t, b.pool, `INSERT INTO claimonce_records
 		(id, record, needs_attention, awaits_relay, expires_at, sweep_after)
 		SELECT sha256(id || int4send(n)), record, false, false, expires_at, sweep_after
@@ -271,8 +274,8 @@ func TestSweepDeletesOnlyExpiredRecords(t *testing.T) {
 	}
 }
 
-// withFastMachine returns a new process's store. The database has the true time, and this machine is a week ahead.
-// The record of key has six days left.
+// withFastMachine returns a new store for which the local clock is a week ahead of the database's. The record for key
+// looks expired by the local clock, but by the database's clock it has six days left.
 func withFastMachine(t *testing.T) *postgres.Store {
 	t.Helper()
 	b := newBank(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.RuntimeParams["search_path"] += ",pg_catalog" })
@@ -296,7 +299,8 @@ func TestPurgeDeletesNothingEarlyIfThisMachinesClockIsFast(t *testing.T) {
 	}
 }
 
-// Otherwise a worker's first claim would take a live record for an expired one.
+// Check must measure the clock skew. Otherwise a worker with a fast clock would mistake a live record for an expired
+// one on its first claim.
 func TestCheckReadsTheDatabasesClock(t *testing.T) {
 	t.Parallel()
 	s := withFastMachine(t)
@@ -346,8 +350,9 @@ func TestCompletionsTouchNoIndexAndDuplicatesWriteNothing(t *testing.T) {
 	}
 }
 
-// This guards the figures of docs/postgres.md against a larger record or a lower fillfactor. It measures the row,
-// because the table's size depends on when vacuum runs. Indexes and partly filled pages add about 300 bytes.
+// This test fails if a larger record or a lower fillfactor invalidates the storage figures in docs/postgres.md. It
+// measures a single row because the size of the table depends on when vacuum runs. Indexes and partially filled pages
+// add about 300 bytes per record.
 func TestRefundWithLabelsTakesLessThan1500BytesOfAPage(t *testing.T) {
 	t.Parallel()
 	b := newBank(t)
@@ -369,7 +374,8 @@ func TestRefundWithLabelsTakesLessThan1500BytesOfAPage(t *testing.T) {
 	}
 }
 
-// A crash, a restore and a failover all reset the counters, and a comparison often follows them.
+// PostgreSQL resets its statistics counters after a crash, restore or failover, which is also when operators are likely
+// to run a comparison that needs the table size.
 func TestSizeSurvivesAResetOfTheCounters(t *testing.T) {
 	t.Parallel()
 	b := newBank(t)

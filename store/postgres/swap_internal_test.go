@@ -8,7 +8,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A claim that meets its own token lets the handler run, so the standby must have that record.
+// If a claim conflicts with a record that holds its own owner token, the handler is allowed to run. The store must
+// therefore wait until that record has reached the standby.
 func TestConflictOfEveryClaimWaitsForTheStandby(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -18,7 +19,7 @@ func TestConflictOfEveryClaimWaitsForTheStandby(t *testing.T) {
 			r := rules.Rules{Lease: time.Minute, ClockGap: gap}
 			stored := *r.Apply(&store.Record{}, claim, now).Next
 			stored.Revision = "another"
-			for _, later := range []time.Duration{0, time.Second} { // The claim is sent again, or decided again.
+			for _, later := range []time.Duration{0, time.Second} { // The claim is either resent or rebuilt later.
 				if isOwnEarlierWrite(stored, *r.Apply(&store.Record{}, claim, now.Add(later)).Next) {
 					t.Errorf("handler %s, gap %v, %v later: the conflict needs no confirmation", kind, gap, later)
 				}

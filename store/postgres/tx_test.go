@@ -90,7 +90,8 @@ func TestHandlerCannotCommitUnnoticed(t *testing.T) {
 	wantErr(t, err, dedupe.ErrOutcomeUnknown)
 }
 
-// A retry would repeat the committed writes, and a completion would lack the rolled back ones.
+// If the handler ends the transaction itself, the outcome must be unknown. Retrying would repeat any committed writes,
+// and completing the operation would lose any that were rolled back.
 func TestStatementThatEndsTheTransactionIsNoticed(t *testing.T) {
 	t.Parallel()
 	for _, statement := range []string{`BEGIN; INSERT INTO entries (key) VALUES (''); COMMIT; SELECT 1/0`, `ROLLBACK`} {
@@ -112,7 +113,7 @@ func TestStatementThatEndsTheTransactionIsNoticed(t *testing.T) {
 	}
 }
 
-// The inner transaction would wait forever for the connection or the locks of the outer one.
+// A nested transaction would deadlock waiting for the outer transaction's connection or locks.
 func TestNestedTxIsRejectedBeforeItBegins(t *testing.T) {
 	t.Parallel()
 	b := newBank(t)
@@ -166,7 +167,7 @@ func TestWorksWithoutPreparedStatements(t *testing.T) {
 	}
 }
 
-// An otherDriver is pgx with errors of another type.
+// An otherDriver simulates a different SQL driver by wrapping pgx and converting its errors with errorOf.
 type otherDriver struct {
 	driver.Connector
 
@@ -210,7 +211,7 @@ func (c otherConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.T
 
 func (tx otherTx) Commit() error { return tx.driver.convert(tx.Tx.Commit()) }
 
-// A bunError has the method of the errors of bun's pgdriver.
+// A bunError mimics the error type of bun's pgdriver, which exposes the SQLSTATE code through a Field method.
 type bunError struct{ fields map[byte]string }
 
 func (e bunError) Error() string { return "refused" }
@@ -221,7 +222,8 @@ func likeBun(code string) error { return bunError{map[byte]string{'C': code}} }
 
 func withoutCode(string) error { return io.ErrNoProgress }
 
-// execWith runs a statement in SQLTx, and returns the record's state. A rejection fails permanently.
+// execWith runs statement in SQLTx and returns the resulting state of the record. A rejected commit is treated as a
+// permanent failure.
 func (b bank) execWith(t *testing.T, errorOf func(string) error, statement string) store.State {
 	t.Helper()
 	db := sql.OpenDB(otherDriver{stdlib.GetConnector(*b.pool.Config().ConnConfig), errorOf})

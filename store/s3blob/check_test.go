@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store/s3blob"
 )
 
-// lifecycle responds with rules.
+// lifecycle returns a handler that responds with a lifecycle configuration containing rules.
 func lifecycle(rules ...string) func(http.ResponseWriter, func()) {
 	return func(w http.ResponseWriter, _ func()) {
 		_, _ = io.WriteString(w, "<LifecycleConfiguration>"+strings.Join(rules, "")+"</LifecycleConfiguration>")
@@ -30,14 +30,15 @@ func days(n int) string { return fmt.Sprintf("<Days>%d</Days>", n) }
 
 func under(prefix string) string { return "<Filter><Prefix>" + prefix + "</Prefix></Filter>" }
 
-// moves is a rule that changes the storage class.
+// moves returns a lifecycle rule that transitions objects under prefix to the given storage class.
 func moves(prefix, class, when string) string {
 	return fmt.Sprintf(
 		"<Rule><ID>m</ID><Status>Enabled</Status>%s<Transition>%s<StorageClass>%s</StorageClass></Transition></Rule>",
 		under(prefix), when, class)
 }
 
-// Of a window of 15 days a blob expires after 16, and S3 counts whole days: 17 are enough, 16 are not.
+// With a 15-day window, a blob expires after 16 days. Because S3 counts in whole days, a lifecycle rule must keep
+// objects for at least 17 days.
 func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
 	t.Parallel()
 	good := rule(under("blobs/expires/"), days(17))
@@ -55,7 +56,7 @@ func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
 		"another folder, and a good one": {
 			[]string{rule(under("logs/"), days(1)), rule(under("blobs/expires/"), days(17))}, fine,
 		},
-		// What is to be kept forever too.
+		// The next four cases would also delete blobs that must be kept forever.
 		"the whole bucket": {[]string{rule(under(""), days(17))}, tooEarly},
 		"the folder above": {[]string{rule(under("blobs/"), days(17))}, tooEarly},
 		"what is kept forever": {
@@ -111,7 +112,7 @@ func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
 			}
 			b.faults = append(b.faults, response)
 			err := s.Check(t.Context())
-			if !errors.Is(err, c.want) { // of nil, nothing else than nil is it
+			if !errors.Is(err, c.want) {
 				t.Errorf("got %v, want %v", err, c.want)
 			}
 			if errors.Is(c.want, never) && errors.Is(err, store.ErrMisconfigured) {
@@ -121,7 +122,8 @@ func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
 	}
 }
 
-// A shorter default would accept a rule that deletes results while their records still serve duplicates.
+// With a default window shorter than the client's, Check would accept a lifecycle rule that deletes results while they
+// are still needed to answer duplicates.
 func TestDefaultWindowIsThatOfAClient(t *testing.T) {
 	t.Parallel()
 	enough := int(rules.DefaultWindow/(24*time.Hour)) + 2

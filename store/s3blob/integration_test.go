@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
-// bucket makes one at a server by other authors.
+// bucket creates a bucket on the third-party S3 server at CLAIMONCE_S3_ENDPOINT.
 func bucket(t *testing.T) (client *s3.Client, name string) {
 	t.Helper()
 	endpoint := os.Getenv("CLAIMONCE_S3_ENDPOINT")

@@ -25,20 +25,20 @@ import (
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
-// bucketDouble is a bucket in memory. The next requests get faults, of which true means that the request
-// is done all the same.
+// bucketDouble is an in-memory S3 bucket. If faults are queued, the next one handles the request instead of the bucket.
+// A fault can call done to make the request take effect anyway.
 type bucketDouble struct {
 	mu      sync.Mutex
 	objects map[string][]byte
 	faults  []func(w http.ResponseWriter, done func())
 	calls   int
-	header  http.Header // of the last request
+	header  http.Header // headers of the most recent request
 }
 
 func (b *bucketDouble) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
-		return // a client that has gone
+		return // The client disconnected.
 	}
 	b.mu.Lock()
 	b.calls++
@@ -79,7 +79,7 @@ func responds(status int, code string) func(http.ResponseWriter, func()) {
 	return func(w http.ResponseWriter, _ func()) { reject(w, status, code) }
 }
 
-// lost: it is done, and the connection breaks before the response.
+// lost is a fault that applies the request and then drops the connection without responding.
 func lost(_ http.ResponseWriter, done func()) {
 	done()
 	panic(http.ErrAbortHandler)
@@ -279,7 +279,7 @@ func TestBucket(t *testing.T) {
 	}
 }
 
-// What is wrong with the environment or the bucket is told at once, with what to do.
+// Problems with the environment or the bucket must be reported at startup, with advice on how to fix them.
 func TestBucketSaysWhatIsMissing(t *testing.T) {
 	local := map[string]string{
 		"AWS_ENDPOINT_URL": "http://127.0.0.1:1", "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",

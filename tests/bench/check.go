@@ -13,8 +13,8 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/guard"
 )
 
-// checkCostBaseline compares allocations and calls per message with the committed figures.
-// It ignores times, which vary by machine.
+// checkCostBaseline compares allocations and calls per message with the committed baseline. It ignores timings, which
+// vary by machine.
 func checkCostBaseline(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("check", flag.ContinueOnError)
 	file := flags.String("figures", "figures.txt", "file with the baseline of costs per message")
@@ -53,7 +53,8 @@ func checkCostBaseline(ctx context.Context, args []string) error {
 	return nil
 }
 
-// lowestCostsOfThreeRuns takes the lowest of three runs: other load on the machine can only add polls and retries.
+// lowestCostsOfThreeRuns runs c three times and records the minimum of each cost. The minimum is the most reliable
+// value because background load can only add polls and retries.
 func lowestCostsOfThreeRuns(
 	ctx context.Context, harness *contest.Harness, c contest.Contender, into guard.CostBaseline,
 ) error {
@@ -62,7 +63,7 @@ func lowestCostsOfThreeRuns(
 	}
 	p := contest.RunPlan{Workers: 50}
 	p.Messages = 2000
-	// The added latency makes the batch sizes, and so the number of calls, independent of the machine's speed.
+	// Add latency so that batch sizes, and therefore call counts, do not depend on the speed of the machine.
 	p.SetLatency(10 * time.Millisecond)
 	for range 3 {
 		r, err := harness.RunContender(ctx, c, p)

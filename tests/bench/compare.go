@@ -17,16 +17,16 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/report"
 )
 
-// A compareCommand holds the flags of the command compare.
+// A compareCommand holds the flags for the compare subcommand.
 type compareCommand struct {
 	rounds, messages, records, workers int
 	latency, receives                  time.Duration
 	only, brokers, out, profiles       string
 }
 
-// runCompareCommand benchmarks the contenders: consumer programs written with claimonce, by hand, or with other
-// libraries. Its parts run one after another: payments repeated or lost in crashes, CPU and calls per message, and load
-// on PostgreSQL. Each part updates only its own figures in benchmarks.md.
+// runCompareCommand benchmarks the contenders, which are consumers written with claimonce, by hand, or with other
+// libraries. It measures three things in sequence: payments duplicated or lost in crashes, CPU and calls per message,
+// and load on PostgreSQL. Each part updates only its own section of benchmarks.md.
 func runCompareCommand(ctx context.Context, args []string) error {
 	var c compareCommand
 	if err := c.parseFlags(args); err != nil {
@@ -69,12 +69,12 @@ func (c *compareCommand) parseFlags(args []string) error {
 	return flags.Parse(args)
 }
 
-// isPartSelected reports whether -only selects a part that has its own program.
+// isPartSelected reports whether the -only flag selects part, one of the benchmarks that run as separate programs.
 func (c *compareCommand) isPartSelected(part string) bool {
 	return len(contest.FilterContenders([]contest.Contender{{Transport: part}}, c.only)) > 0
 }
 
-// contenders lists those whose costs are to be measured.
+// contenders returns the contenders selected for the cost benchmark.
 func (c *compareCommand) contenders() []contest.Contender {
 	all := slices.Concat(contest.BuiltinContenders(), contest.ThirdPartyContenders())
 	if c.receives > 0 {
@@ -105,7 +105,8 @@ func (c *compareCommand) measureCosts(ctx context.Context, contenders []contest.
 	if c.out == "" {
 		return errors.Join(errs...)
 	}
-	// The page shows complete runs without added latency. An experiment or an interrupted run must not replace them.
+	// Publish only complete runs without added latency or profiling, so that an experiment or an interrupted run cannot
+	// overwrite the results in benchmarks.md.
 	usual := c.latency == 0 && c.receives == 0 && c.profiles == "" && ctx.Err() == nil
 	for _, transport := range contest.Transports() {
 		if usual && contest.HasAllContenders(figures, transport) {
@@ -131,7 +132,8 @@ func (c *compareCommand) runPlanFor(of contest.Contender) contest.RunPlan {
 	return p
 }
 
-// runComparisonProgram runs a part that is a program of its own, so that only a comparison compiles River.
+// runComparisonProgram runs one part of the comparison with "go run". These parts are separate programs so that the
+// other subcommands do not have to compile River.
 func runComparisonProgram(ctx context.Context, program string, args ...string) error {
 	args = append([]string{"run", program}, args...)
 	cmd := exec.CommandContext(ctx, "go", args...) //nolint:gosec // our own program

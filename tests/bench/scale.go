@@ -56,8 +56,8 @@ func benchScaling(ctx context.Context, args []string) error {
 	return fmt.Errorf("-only: no part is called %q; use sqs or tenants", *only)
 }
 
-// benchTenants fails if many tenants make a message much more expensive. With more tenants than handlers, the messages
-// in a worker mostly belong to different tenants.
+// benchTenants compares the CPU cost per message with one tenant and with many, and fails if the ratio is too high. It
+// uses more tenants than handlers so that most messages in flight belong to different tenants.
 func benchTenants(ctx context.Context, rounds int, out string) error {
 	const workers, messages, maxRatio = 4096, 30_000, 2
 	one, many := contest.MultiTenantContender("one tenant"), contest.MultiTenantContender("10,000 tenants")
@@ -86,8 +86,8 @@ func benchTenants(ctx context.Context, rounds int, out string) error {
 	return result.UpdatePage(out)
 }
 
-// runSQS runs claimonce and the hand-written loop with one thing changed at a time. numbers has the values to try, by
-// the name of their flag.
+// runSQS benchmarks claimonce and the hand-written loop, varying one parameter at a time. numbers maps each flag name
+// to the values to try.
 func (s *scalingBenchmark) runSQS(ctx context.Context, numbers map[string][]int, out string) error {
 	var err error
 	s.harness, err = contest.StartHarness(ctx)
@@ -116,7 +116,7 @@ func (s *scalingBenchmark) runSQS(ctx context.Context, numbers map[string][]int,
 	})
 	s.errs = append(s.errs, s.harness.Close(), s.Tables(os.Stdout))
 	if err := errors.Join(s.errs...); err != nil || out == "" {
-		return err // A failed run must not replace the page.
+		return err // A failed run must not overwrite the published results.
 	}
 	return s.UpdatePage(out)
 }
@@ -128,7 +128,8 @@ type scalingBenchmark struct {
 	errs    []error
 }
 
-// runPlanFor sends fewer messages if calls are slow, so that a run takes about two seconds.
+// runPlanFor returns the plan for one run. If latency is added, it caps the number of messages so that the run takes
+// about two seconds.
 func (s *scalingBenchmark) runPlanFor(workers int, latency time.Duration) contest.RunPlan {
 	p := contest.RunPlan{Workers: workers}
 	p.Messages = s.Messages
@@ -155,7 +156,7 @@ func (s *scalingBenchmark) runSeries(
 	}
 }
 
-// parseInts reads numbers with commas between them; an empty list is none.
+// parseInts parses a comma-separated list of integers. It returns nil for an empty string.
 func parseInts(list string) (numbers []int, err error) {
 	for part := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' }) {
 		n, err := strconv.Atoi(part)

@@ -136,7 +136,8 @@ func keepsEntriesForTheRetention(t *testing.T, table *pgaudit.Table) {
 	audittest.WantEntriesInOrder(t, got, err, 1)
 }
 
-// An operator's change follows its entry. A failover must not keep the change and lose the entry.
+// An operator's change is applied after its audit entry is appended. Append must wait for the standby so that a
+// failover cannot keep the change but lose the entry.
 func TestAppendWaitsForTheStandby(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -145,7 +146,7 @@ func TestAppendWaitsForTheStandby(t *testing.T) {
 		audittest.SampleEntries(audittest.NthOperationKey(1), 1)
 	pair.DisconnectStandby()
 	stop := pair.ExecRepeatedly(pooltest.CancelSyncWaitsSQL)
-	for try := range 2 { // The second try finds the entry, and writes nothing.
+	for try := range 2 { // The second attempt finds the existing entry and writes nothing.
 		if table.Append(t.Context(), entries) == nil {
 			t.Errorf("try %d: got no error without the standby", try+1)
 		}

@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// RunConsumerLoop is the hand-written worker pool that the benchmarks compare claimonce with. It receives and handles
-// messages until ctx ends. A message that fails stays hidden and is delivered again.
+// RunConsumerLoop is the hand-written worker pool that serves as a baseline for claimonce. It receives and handles
+// messages until ctx is done. A failed message is redelivered when its visibility timeout expires.
 func RunConsumerLoop[M any](
 	ctx context.Context, workers int, receive func(context.Context) ([]M, error), handle func(context.Context, M) error,
 ) {
@@ -23,7 +23,7 @@ func RunConsumerLoop[M any](
 			}
 		})
 	}
-	for range 1 + workers/20 { // A poller brings ten messages with one call, and a worker needs two calls for each.
+	for range 1 + workers/20 { // One poll fetches ten messages, and handling them takes 20 calls.
 		polling.Go(func() {
 			for ctx.Err() == nil {
 				messages, err := receive(ctx)

@@ -14,8 +14,8 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// A BatchingQueue is the SQS client of the hand-written consumer that the benchmarks compare claimonce with. It
-// receives ten messages at a time and deletes ten at a time.
+// A BatchingQueue is the SQS client used by the hand-written baseline consumer. It receives and deletes messages in
+// batches of up to ten.
 type BatchingQueue struct {
 	client *sqs.Client
 	url    string
@@ -28,7 +28,7 @@ const (
 	flushInterval = 100 * time.Millisecond
 )
 
-// OpenQueue starts the deletes; Close ends them.
+// OpenQueue returns a BatchingQueue for url and starts a goroutine that deletes messages. Call Close to stop it.
 func OpenQueue(cfg aws.Config, url string) *BatchingQueue {
 	q := &BatchingQueue{
 		client: sqs.NewFromConfig(cfg), url: url, done: make(chan string, batchSize), idle: make(chan struct{}),
@@ -40,7 +40,7 @@ func OpenQueue(cfg aws.Config, url string) *BatchingQueue {
 	return q
 }
 
-// Receive waits for messages, as long as the context lasts.
+// Receive long-polls for a batch of messages for up to 20 seconds, or until ctx is done.
 func (q *BatchingQueue) Receive(ctx context.Context) ([]types.Message, error) {
 	out, err := q.client.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
 		QueueUrl: &q.url, MaxNumberOfMessages: batchSize, WaitTimeSeconds: 20,
@@ -60,16 +60,17 @@ func IdempotencyKey(m types.Message) string {
 	return aws.ToString(m.MessageAttributes[task.KeyAttribute].StringValue)
 }
 
-// Delete acknowledges a message, soon and together with others.
+// Delete queues m for deletion in the next batch.
 func (q *BatchingQueue) Delete(m types.Message) { q.done <- aws.ToString(m.ReceiptHandle) }
 
-// Close deletes what is left.
+// Close flushes pending deletes and waits for them to finish.
 func (q *BatchingQueue) Close() {
 	close(q.done)
 	<-q.idle
 }
 
-// deleteBatch ignores errors, because a message that stays is delivered again, and is then a duplicate.
+// deleteBatch deletes the messages with the given receipt handles. It ignores errors because an undeleted message is
+// simply redelivered as a duplicate.
 func (q *BatchingQueue) deleteBatch(handles []string) {
 	entries := make([]types.DeleteMessageBatchRequestEntry, len(handles))
 	for i := range handles {
@@ -79,8 +80,8 @@ func (q *BatchingQueue) deleteBatch(handles []string) {
 		&sqs.DeleteMessageBatchInput{QueueUrl: &q.url, Entries: entries})
 }
 
-// DeleteInBatches passes receipt handles to remove, up to ten at a time, until the channel is closed. Batches overlap,
-// so that slow calls do not limit the throughput.
+// DeleteInBatches passes receipt handles to remove, up to ten at a time, until the channel is closed. Batches are sent
+// concurrently so that slow calls do not limit throughput.
 func DeleteInBatches(handles <-chan string, remove func([]string)) {
 	var calls sync.WaitGroup
 	defer calls.Wait()

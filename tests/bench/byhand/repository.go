@@ -6,16 +6,16 @@ import (
 	"sync"
 )
 
-// A WatermillKeyRepository keeps the keys of Watermill's Deduplicator middleware in DynamoDB, so that the benchmark can
-// compare Watermill with claimonce. The Deduplicator calls it only before the handler, which allows one conditional put
-// per message. So only the handler can record that it succeeded.
+// A WatermillKeyRepository stores keys for Watermill's Deduplicator middleware in DynamoDB, so that the benchmark can
+// compare Watermill with claimonce. The Deduplicator calls the repository only once per message, before the handler
+// runs, so recording success is left to the handler.
 type WatermillKeyRepository struct {
 	Table     ClaimTable
-	Completes bool     // The handler calls Complete.
-	owners    sync.Map // by key, until the completion
+	Completes bool     // whether the handler calls Complete
+	owners    sync.Map // owner token of each key that is claimed but not yet completed
 }
 
-// IsDuplicate implements the interface of the Deduplicator.
+// IsDuplicate implements Watermill's ExpiringKeyRepository interface.
 func (r *WatermillKeyRepository) IsDuplicate(ctx context.Context, key string) (bool, error) {
 	if !r.Completes {
 		first, err := r.Table.PutIfAbsent(ctx, key)
@@ -31,7 +31,7 @@ func (r *WatermillKeyRepository) IsDuplicate(ctx context.Context, key string) (b
 	return claim.Owner == "", nil
 }
 
-// Complete stores the result of a key that IsDuplicate has claimed. The handler calls it after its work.
+// Complete stores the result for a key claimed by IsDuplicate. The handler calls it after finishing its work.
 func (r *WatermillKeyRepository) Complete(ctx context.Context, key string, result any) error {
 	owner, _ := r.owners.LoadAndDelete(key)
 	name, ok := owner.(string)

@@ -1,6 +1,6 @@
-// Package byhand runs an operation once, as a careful team would with the bare SDK: a conditional put before the
-// handler and a conditional update after it. The benchmark's hand-written loop, and its DynamoDB plug-ins for other
-// libraries, make these calls.
+// Package byhand implements deduplication the way a careful team would with only the AWS SDK: a conditional put before
+// the handler and a conditional update after it. It is used by the benchmark's hand-written loop and by its DynamoDB
+// plugins for other libraries.
 package byhand
 
 import (
@@ -18,13 +18,13 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// A ClaimTable holds a record for each operation.
+// A ClaimTable is a DynamoDB table that holds one record per operation.
 type ClaimTable struct {
 	client *dynamodb.Client
 	name   string
 }
 
-// OpenTable uses a table whose partition key is the string id.
+// OpenTable returns a ClaimTable for an existing table, whose partition key must be a string attribute named "id".
 func OpenTable(cfg aws.Config, name string) ClaimTable {
 	return ClaimTable{dynamodb.NewFromConfig(cfg), name}
 }
@@ -34,13 +34,13 @@ const (
 	window = 15 * 24 * time.Hour
 )
 
-// A ClaimResult is what a conditional put found.
+// A ClaimResult is the outcome of [ClaimTable.Claim].
 type ClaimResult struct {
-	Owner string // set if this call has won
-	Done  bool   // completed before
+	Owner string // the owner token, or empty if the claim was not acquired
+	Done  bool   // whether the operation was already completed
 }
 
-// Claim makes the caller the owner of an operation, unless it is done or another owner's lease runs.
+// Claim makes the caller the owner of an operation, unless it is completed or another owner holds an unexpired lease.
 func (t ClaimTable) Claim(ctx context.Context, key string, body []byte) (ClaimResult, error) {
 	owner := rand.Text()
 	now := time.Now()
@@ -70,7 +70,7 @@ func (t ClaimTable) Claim(ctx context.Context, key string, body []byte) (ClaimRe
 	return ClaimResult{Owner: owner}, nil
 }
 
-// PutIfAbsent reports whether this is the first call for a key within window, the time for which keys are kept. It does
+// PutIfAbsent records key and reports whether it was seen for the first time within the deduplication window. It does
 // not record whether the work was done.
 func (t ClaimTable) PutIfAbsent(ctx context.Context, key string) (bool, error) {
 	now := time.Now()
@@ -91,7 +91,7 @@ func (t ClaimTable) PutIfAbsent(ctx context.Context, key string) (bool, error) {
 	return true, nil
 }
 
-// Complete stores the result, if the caller still is the owner.
+// Complete stores the result if the caller still owns the operation.
 func (t ClaimTable) Complete(ctx context.Context, key, owner string, result any) error {
 	body, err := json.Marshal(result)
 	if err != nil {

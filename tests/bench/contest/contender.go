@@ -1,5 +1,5 @@
-// Package contest builds and measures the contenders: the consumer programs that the benchmark compares. They run one
-// after another against the process of package server, which provides their queue and table.
+// Package contest builds and measures the contenders, the consumer programs that the benchmark compares. They run one
+// at a time against a separate process that provides their queue and table (see package server).
 package contest
 
 import (
@@ -10,25 +10,25 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// A Contender is one of the compared consumer programs, with its settings.
+// A Contender describes a consumer program to benchmark and its settings.
 type Contender struct {
-	Name      string // in tables
+	Name      string // display name in the result tables
 	Transport string // one of Transports
-	Program   string // its folder
+	Program   string // source directory, relative to the module root
 	Variant   string
-	Lacks     string // what it does not guarantee, for the table
-	// ApacheOnly marks a contender that never finishes on the fake broker.
+	Lacks     string // missing guarantees, shown in the "limits" column
+	// ApacheOnly marks a contender that requires Apache Kafka because it never finishes against the fake broker.
 	ApacheOnly bool
 }
 
-// The transports. Over plain Kafka, the records are in memory.
+// Supported transports. With plain Kafka, idempotency records are kept in memory.
 const (
 	SQS           = "SQS"
 	Kafka         = "Kafka"
 	KafkaDynamoDB = "Kafka with DynamoDB"
 )
 
-// Transports lists them in the order of the tables.
+// Transports returns all transports in the order in which they are reported.
 func Transports() []string { return []string{SQS, Kafka, KafkaDynamoDB} }
 
 const (
@@ -36,8 +36,8 @@ const (
 	leased = "loses a message that is redelivered within its lease, after an error or a crash"
 )
 
-// BuiltinContenders lists the programs that need only this module and its dependencies.
-// The first of each transport is the baseline.
+// BuiltinContenders returns the contenders that need only this module and its dependencies. The first one listed for
+// each transport is the baseline.
 func BuiltinContenders() []Contender {
 	return []Contender{
 		{
@@ -61,19 +61,21 @@ func BuiltinContenders() []Contender {
 	}
 }
 
-// SinglePollContender is claimonce held to one ReceiveMessage at a time. It is the baseline when receives are slow.
+// SinglePollContender returns a claimonce contender limited to one ReceiveMessage call at a time. It is the baseline
+// for runs with slow receives.
 func SinglePollContender() Contender {
 	return Contender{Name: "claimonce, one receive", Transport: SQS, Program: claimonce, Variant: task.OneReceive}
 }
 
-// MultiTenantContender is claimonce over Kafka with tenants, no order, and a store that keeps nothing.
+// MultiTenantContender returns a multi-tenant claimonce contender that consumes from Kafka without ordering and uses a
+// store that discards all writes.
 func MultiTenantContender(name string) Contender {
 	return Contender{Name: name, Transport: Kafka, Program: claimonceKafka, Variant: task.Tenants}
 }
 
 const claimonce, claimonceKafka = "contenders/claimonce", "contenders/claimoncekafka"
 
-// ThirdPartyContenders need modules that nothing else here needs.
+// ThirdPartyContenders returns the contenders built on other libraries, which require additional dependencies.
 func ThirdPartyContenders() []Contender {
 	return []Contender{
 		{"Watermill, Deduplicator", SQS, "peers/watermill", "", lost, false},
@@ -97,9 +99,8 @@ func ThirdPartyContenders() []Contender {
 	}
 }
 
-// FilterContenders keeps the contenders whose transport and name contain a comma-separated part of wanted.
-// "" matches all.
-// A $ stands for the end of the name.
+// FilterContenders returns the contenders whose "transport name" string contains any of the comma-separated patterns in
+// wanted, ignoring case. An empty pattern matches everything, and $ matches the end of the name.
 func FilterContenders(all []Contender, wanted string) []Contender {
 	parts := strings.Split(strings.ToLower(wanted), ",")
 	return slices.DeleteFunc(slices.Clone(all), func(c Contender) bool {
@@ -108,14 +109,13 @@ func FilterContenders(all []Contender, wanted string) []Contender {
 	})
 }
 
-// CompareByTransport orders contenders by transport, SQS first, and treats the rest as equal.
+// CompareByTransport orders contenders as in [Transports]. Contenders with the same transport compare equal.
 func (c Contender) CompareByTransport(d Contender) int {
 	return cmp.Compare(slices.Index(Transports(), c.Transport), slices.Index(Transports(), d.Transport))
 }
 
-// HasAllContenders reports whether figures have every contender of a transport,
-// so that they may replace its published table.
-// A contender that needs Apache Kafka may be missing.
+// HasAllContenders reports whether figures covers every contender for transport and can therefore replace the published
+// table. Contenders that require Apache Kafka are optional.
 func HasAllContenders(figures []ContenderStats, transport string) bool {
 	for _, c := range slices.Concat(BuiltinContenders(), ThirdPartyContenders()) {
 		ran := slices.ContainsFunc(figures, func(f ContenderStats) bool { return f.Contender == c })

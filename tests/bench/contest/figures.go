@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// ContenderStats are the medians of a contender's runs, each per message where that makes sense.
+// ContenderStats holds the median measurements across a contender's runs, per message where applicable.
 type ContenderStats struct {
 	Contender
 	Runs       int
@@ -15,13 +15,13 @@ type ContenderStats struct {
 	Throughput float64 // messages per second
 	Mallocs    float64
 	Bytes      float64
-	Peak       float64 // MiB of the process
+	Peak       float64 // peak memory usage of the process, in MiB
 	StartUp    float64 // milliseconds to the first handled message
 	Calls      map[string]float64
-	Units      float64 // of DynamoDB's write capacity
+	Units      float64 // DynamoDB write capacity units
 }
 
-// SummarizeRuns makes figures of runs, of which there is at least one.
+// SummarizeRuns computes the statistics for c from runs, which must not be empty.
 func SummarizeRuns(c Contender, runs []RunResult) ContenderStats {
 	f := ContenderStats{Contender: c, Runs: len(runs), Calls: map[string]float64{}}
 	each := func(of func(r RunResult, n float64) float64) []float64 {
@@ -53,7 +53,7 @@ func SummarizeRuns(c Contender, runs []RunResult) ContenderStats {
 
 func median[T cmp.Ordered](sorted []T) T { return sorted[len(sorted)/2] }
 
-// CallsPerMessage is how many calls a message takes.
+// CallsPerMessage returns the total number of API calls per message.
 func (s ContenderStats) CallsPerMessage() float64 {
 	sum := 0.0
 	for _, n := range s.Calls {

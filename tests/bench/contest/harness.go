@@ -19,26 +19,26 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// ServerCommand is how this program is told to be the server.
+// ServerCommand is the subcommand that runs this program as the benchmark server.
 const ServerCommand = "serve"
 
 // A Harness builds and measures the contenders, the consumer programs that the benchmark compares. A separate server
 // process provides their queue and table, so that its CPU time is not charged to them. The server prepares one run at a
 // time, so a Harness is not safe for concurrent use.
 type Harness struct {
-	folder    string // of the built programs
+	folder    string // directory for the compiled programs
 	process   *subprocess.Process
 	requests  *json.Encoder
 	responses *json.Decoder
 }
 
-// StartHarness starts the server. Close ends it.
+// StartHarness starts the server process. Call Close to stop it.
 func StartHarness(ctx context.Context) (*Harness, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("finding this program: %w", err)
 	}
-	cmd := exec.CommandContext(ctx, self, ServerCommand) //nolint:gosec // this program
+	cmd := exec.CommandContext(ctx, self, ServerCommand) //nolint:gosec // re-executes the current binary
 	cmd.Stderr = os.Stderr
 	h := &Harness{}
 	h.folder, err = os.MkdirTemp("", "claimonce-bench")
@@ -59,16 +59,16 @@ func (h *Harness) Close() error {
 	return errors.Join(h.process.Stdin.Close(), h.process.Wait(), os.RemoveAll(h.folder))
 }
 
-// BuildContender compiles a contender's program. The error says why it cannot take part.
+// BuildContender compiles a contender's program.
 func (h *Harness) BuildContender(ctx context.Context, c Contender) error {
 	return BuildProgram(ctx, c.Program, h.programPath(c))
 }
 
-// BuildProgram compiles the program in a folder of this module, and writes it to a file.
+// BuildProgram compiles the program in folder, a directory in this module, and writes the executable to file.
 func BuildProgram(ctx context.Context, folder, file string) error {
-	cmd := exec.CommandContext(ctx, "go", "build", "-o", file, "./"+folder) //nolint:gosec // a folder of this module
+	cmd := exec.CommandContext(ctx, "go", "build", "-o", file, "./"+folder) //nolint:gosec // a package in this module
 	if script := filepath.Join(folder, "build.sh"); fileExists(script) {
-		cmd = exec.CommandContext(ctx, "bash", script, file) //nolint:gosec // a file of this module
+		cmd = exec.CommandContext(ctx, "bash", script, file) //nolint:gosec // a script in this module
 	}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s cannot be built: %w\n%s", folder, err, out)
@@ -85,7 +85,7 @@ func (h *Harness) programPath(c Contender) string {
 	return filepath.Join(h.folder, filepath.Base(c.Program))
 }
 
-// CallServer sends the server a request, and waits for its response. The soak test uses it without
+// CallServer sends a request to the server and waits for the response. The soak test calls it directly instead of using
 // [Harness.RunContender].
 func (h *Harness) CallServer(req server.Request) (server.Response, error) {
 	var a server.Response
@@ -101,22 +101,22 @@ func (h *Harness) CallServer(req server.Request) (server.Response, error) {
 	return a, nil
 }
 
-// A RunPlan is the size of a run.
+// A RunPlan specifies the workload and concurrency of a run.
 type RunPlan struct {
 	server.Request
 	Workers   int
 	Processes int    // 0 means 1
-	Profiles  string // folder for profiles of the CPU, one for each contender; none if empty
+	Profiles  string // directory for each contender's CPU profile; empty disables profiling
 }
 
-// A RunResult holds what one contender did in one round.
+// A RunResult holds the measurements from a single run of a contender.
 type RunResult struct {
 	Plan  RunPlan
 	Stats server.RunStats
 	task.Report
 }
 
-// RunContender has one contender do the work of a plan, and rejects figures of work that was not done.
+// RunContender runs c according to p and returns the measurements. It fails if c did not process every message.
 func (h *Harness) RunContender(ctx context.Context, c Contender, p RunPlan) (RunResult, error) {
 	p.Transport = c.Transport
 	prepared, err := h.CallServer(p.Request)
@@ -152,7 +152,8 @@ func (h *Harness) RunContender(ctx context.Context, c Contender, p RunPlan) (Run
 	return r, nil
 }
 
-// runProcess runs one process to its end. If several processes share the messages, each runs until its stdin ends.
+// runProcess runs a contender process to completion and returns its report. If several processes share the queue, each
+// runs until its stdin is closed.
 func runProcess(ctx context.Context, program string, t task.Task, stdin io.Reader) (task.Report, error) {
 	var r task.Report
 	cmd, err := t.Command(ctx, program)
@@ -165,7 +166,7 @@ func runProcess(ctx context.Context, program string, t task.Task, stdin io.Reade
 	if err := cmd.Run(); err != nil {
 		return r, fmt.Errorf("%w\n%s", err, problems.Bytes()[:min(2000, problems.Len())])
 	}
-	_, _ = os.Stderr.Write(problems.Bytes()) // errors cost time even in a successful run, so show them
+	_, _ = os.Stderr.Write(problems.Bytes()) // Show errors even if the run succeeded, since they affect timing.
 	if err := json.Unmarshal(out.Bytes(), &r); err != nil {
 		return r, fmt.Errorf("its report: %w", err)
 	}
@@ -212,8 +213,8 @@ func (h *Harness) RunRounds(
 	return figures, errs
 }
 
-// runProcesses lets several processes share the messages.
-// It polls the server for the backlog; these polls are not counted.
+// runProcesses runs several processes against the same queue and merges their reports. It polls the server until the
+// queue is empty; these polls are excluded from the call counts.
 func (h *Harness) runProcesses(ctx context.Context, c Contender, t task.Task, processes int) (task.Report, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -232,7 +233,7 @@ func (h *Harness) runProcesses(ctx context.Context, c Contender, t task.Task, pr
 			defer mu.Unlock()
 			if err != nil {
 				errs = append(errs, err)
-				cancel() // the others would wait for what it has received
+				cancel() // Otherwise the other processes would wait for the messages that this one received.
 				return
 			}
 			sum = mergeReports(sum, one)
@@ -265,8 +266,7 @@ func (h *Harness) awaitEmptyQueue(ctx context.Context) error {
 	}
 }
 
-// mergeReports combines the reports of processes that ran side by side.
-// Their costs add up, and the longest time counts.
+// mergeReports combines the reports of two concurrent processes by summing their costs and taking the longer durations.
 func mergeReports(a, b task.Report) task.Report {
 	return task.Report{
 		CPU: a.CPU + b.CPU, Mallocs: a.Mallocs + b.Mallocs, Bytes: a.Bytes + b.Bytes,

@@ -5,19 +5,19 @@ import (
 	"slices"
 )
 
-// This file scores a trial of the crash benchmark, in which one consumer program (the contender) is killed while it
-// pays refunds. It judges by the provider's payments and by what is left in the queue.
+// This file scores a trial of the crash benchmark, in which a consumer program (the contender) is killed while paying
+// refunds. The score is based on the payments that the provider made and the messages left in the queue.
 
-// A RefundOutcome is what became of one refund. Each refund has exactly one.
+// A RefundOutcome classifies the final state of a refund. Each refund has exactly one outcome.
 type RefundOutcome int
 
-// The outcomes.
+// Possible outcomes of a refund.
 const (
-	PaidOnce       RefundOutcome = iota // one payment, and nothing is left to do
-	PaidTwice                           // more than one payment, wherever its message is
-	Lost                                // no payment, and its message is gone
-	NeedsAttention                      // at most one payment; the contender keeps the message, and lists it as unknown
-	DeadLetter                          // at most one payment; the contender has given up, and has kept the message
+	PaidOnce       RefundOutcome = iota // paid exactly once, and the message is gone
+	PaidTwice                           // paid more than once, regardless of what happened to the message
+	Lost                                // never paid, and the message is gone
+	NeedsAttention                      // paid at most once; still queued, with the outcome reported as unknown
+	DeadLetter                          // paid at most once; the contender gave up and dead-lettered the message
 )
 
 // Outcomes lists all outcomes.
@@ -29,19 +29,19 @@ func (o RefundOutcome) String() string {
 	return [...]string{"paid once", "paid twice", "lost", "waiting for an operator", "dead letters"}[o]
 }
 
-// TrialEndState is what is left when a trial's last worker has stopped. Each slice names refunds by the id of their
-// charge.
+// TrialEndState is the state of the provider and the queue after a trial's last worker stops. Refunds are identified by
+// their charge IDs.
 type TrialEndState struct {
 	Statement      []string // an entry for each payment that the provider made
 	Queued         []string // messages that can still be delivered
-	NeedsAttention []string // those of Queued that wait for an operator's decision
+	NeedsAttention []string // the subset of Queued that is awaiting an operator's decision
 	DeadLetters    []string
 }
 
 // OutcomeCounts counts refunds by their outcome and their fault.
 type OutcomeCounts map[RefundOutcome]map[Fault]int
 
-// Total is the number of refunds with an outcome.
+// Total returns the number of refunds with outcome o.
 func (c OutcomeCounts) Total(o RefundOutcome) int {
 	total := 0
 	for _, n := range c[o] {
@@ -50,9 +50,9 @@ func (c OutcomeCounts) Total(o RefundOutcome) int {
 	return total
 }
 
-// CountOutcomes gives each refund of a script its outcome.
+// CountOutcomes determines the outcome of each refund in script and returns the totals.
 //
-// It rejects the state of an unfinished trial: a message that is still queued may yet be paid, or be paid again.
+// It returns an error if the trial is unfinished, because a message that is still queued could lead to another payment.
 func CountOutcomes(script []Refund, e TrialEndState) (OutcomeCounts, error) {
 	payments := map[string]int{}
 	for _, charge := range e.Statement {

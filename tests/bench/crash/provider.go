@@ -12,14 +12,14 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// A ProviderKind is a kind of payment provider.
+// A ProviderKind describes the capabilities of a payment provider.
 type ProviderKind int
 
-// The kinds of provider.
+// Supported provider kinds.
 const (
-	HonorsKeys     ProviderKind = iota // pays each key once; it can also be searched, and void a key
-	Searchable                         // pays each request, but finds its payments by key
-	NoKeysNoSearch                     // pays each request, and cannot be searched
+	HonorsKeys     ProviderKind = iota // pays once per idempotency key; supports searching and voiding keys
+	Searchable                         // pays on every request, but can look up payments by key
+	NoKeysNoSearch                     // pays on every request and cannot look up payments
 )
 
 // ProviderKinds lists all kinds.
@@ -29,9 +29,9 @@ func (p ProviderKind) String() string {
 	return [...]string{"honors keys", "ignores keys, but can be searched", "ignores keys, and cannot be searched"}[p]
 }
 
-// A bank is the fake payment provider of one trial of the crash benchmark. It records each payment, and also times the
-// kills. Handlers report to it before and after they pay. Where the script wants a worker killed, the bank holds
-// (blocks) the handler's request, so that the kill hits exactly that point.
+// A bank is the fake payment provider for one trial of the crash benchmark. It records each payment and controls when
+// workers are killed. Handlers report to it before and after they pay. When the script calls for a kill, the provider
+// holds (blocks) the handler's request so that the worker dies at exactly that point.
 //
 // Invariants:
 //   - Each refund is held at most once.
@@ -39,10 +39,10 @@ func (p ProviderKind) String() string {
 type bank struct {
 	kind     ProviderKind
 	payments *fakebank.Provider
-	held     chan Refund // gets a refund when its handler is held; has room for the whole script
+	held     chan Refund // receives a refund when its handler is blocked; buffered for the whole script
 
 	mu       sync.Mutex
-	due      map[string]Fault // by charge, until it has happened
+	due      map[string]Fault // faults not yet injected, keyed by charge ID
 	finished []string         // the charges whose handlers have passed their last checkpoint
 }
 
@@ -88,7 +88,7 @@ func (b *bank) serveKillPoint(r *http.Request) {
 	b.finished = append(b.finished, charge)
 }
 
-// pay withholds the provider's response until it is clear that the worker may have it.
+// pay makes the payment but buffers the response, so that the worker can be killed before receiving it.
 func (b *bank) pay(w http.ResponseWriter, r *http.Request) {
 	var payment fakebank.Payment
 	body, err := io.ReadAll(r.Body)
@@ -107,7 +107,8 @@ func (b *bank) pay(w http.ResponseWriter, r *http.Request) {
 	_, _ = response.Body.WriteTo(w) // This fails only if the worker is gone.
 }
 
-// blockAtKillPoint returns only if the script does not kill the worker at this point.
+// blockAtKillPoint blocks until the worker dies and then aborts the request, if the script calls for a kill at this
+// point. Otherwise it returns immediately.
 func (b *bank) blockAtKillPoint(r *http.Request, at Refund) {
 	b.mu.Lock()
 	due := b.due[at.Charge] == at.Fault
@@ -132,5 +133,5 @@ func (b *bank) takeFinishedCharges() []string {
 	return finished
 }
 
-// statement has the charge of each payment.
+// statement returns the charge ID of every payment made.
 func (b *bank) statement() []string { return b.payments.PaidReferences() }

@@ -17,12 +17,11 @@ import (
 // A Queue holds the messages of one trial of the crash benchmark, in which one consumer program (the contender) is
 // killed while it pays refunds. It is an interface because River keeps its jobs in PostgreSQL, not in SQS.
 type Queue interface {
-	// Task tells a worker where the queue is.
+	// Task returns a task with the settings that a worker needs to connect to the queue.
 	Task() task.Task
-	// Send adds a message whose idempotency key is the refund's charge.
+	// Send enqueues r, using its charge ID as the idempotency key.
 	Send(ctx context.Context, r task.Refund) error
-	// Backlog lists the charges of the messages that can still be delivered, even if a worker holds them now, and
-	// those of the dead letters.
+	// Backlog returns the charge IDs of the queued messages, including those in flight, and of the dead letters.
 	Backlog(ctx context.Context) (queued, deadLetters []string, err error)
 	// NeedsAttention reports whether the contender has flagged a refund for an operator, and will not resolve it by
 	// itself.
@@ -30,14 +29,15 @@ type Queue interface {
 	Close()
 }
 
-// sqsQueue is a queue and a DynamoDB table in this process.
+// sqsQueue is a Queue backed by in-process emulations of SQS and DynamoDB.
 type sqsQueue struct {
 	*server.AWSBackend
 
-	records store.Store // claimonce's; it has no records for the other contenders' keys
+	records store.Store // claimonce's store; finds no records when another contender is running
 }
 
-// OpenSQS returns a standard queue with a dead-letter queue, and a table. A visibility of 0 means SQS's 30 seconds.
+// OpenSQS creates a standard queue, a dead-letter queue, and a table. If visibility is 0, the queue uses the SQS
+// default of 30 seconds.
 func OpenSQS(ctx context.Context, visibility time.Duration) (Queue, error) {
 	cloud, err := server.NewAWSBackend(ctx, server.Request{Visibility: visibility})
 	if err != nil {

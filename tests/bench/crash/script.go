@@ -1,22 +1,22 @@
-// Package crash counts the payments that a contender repeats or loses when its workers are killed. A contender is one
-// of the consumer programs that the benchmark compares.
+// Package crash counts the payments that a contender duplicates or loses when its workers are killed. A contender is
+// one of the consumer programs that the benchmark compares.
 //
-// A [Trial] sends one contender the refunds of a script, and kills its worker with SIGKILL where the script says. The
-// provider and the queue live outside the worker, so the counts don't depend on the worker's own reports.
+// A [Trial] sends a scripted sequence of refunds to one contender and kills its worker with SIGKILL at predefined
+// points. The provider and the queue run outside the worker, so the counts don't depend on the worker's own reports.
 package crash
 
 import "fmt"
 
-// A Fault is what the script does to one refund. It happens once: later attempts run undisturbed.
+// A Fault is a failure injected into the processing of one refund. It occurs only once, so retries run normally.
 type Fault int
 
-// The faults.
+// Faults that a script can inject.
 const (
 	NoFault              Fault = iota
-	KilledBeforeCall           // the handler has started, and has not called the provider yet
-	KilledBeforeResponse       // the provider has paid, and has not responded yet
-	KilledAfterResponse        // the handler has the response, and has not returned yet
-	SentTwice                  // the producer sends the message twice in a row, and nobody is killed
+	KilledBeforeCall           // the handler has started but has not yet called the provider
+	KilledBeforeResponse       // the provider has paid but has not yet responded
+	KilledAfterResponse        // the handler has received the response but has not yet returned
+	SentTwice                  // the producer sends the message twice in a row; no worker is killed
 )
 
 // Faults lists all faults.
@@ -36,14 +36,14 @@ func (f Fault) KillsWorker() bool { return f != NoFault && f != SentTwice }
 
 // A Refund is one payment that must be made exactly once.
 type Refund struct {
-	Charge string // names the refund in its message and on the statement, and is its idempotency key
+	Charge string // identifies the refund in messages and payments; also used as the idempotency key
 	Fault  Fault
 }
 
 // ScriptedRefunds returns n refunds for each fault, in the order in which they are sent.
 //
-// Those that are sent twice come after the last kill. So one process sees both copies, and a contender that remembers
-// keys only in memory gets credit for that.
+// The SentTwice refunds come after the last kill so that the same process sees both copies. This gives credit to
+// contenders that deduplicate only in memory.
 func ScriptedRefunds(n int) []Refund {
 	var script []Refund
 	add := func(m Fault) {

@@ -12,33 +12,33 @@ import (
 )
 
 const (
-	// trialTimeout ends a trial whose contender never empties its queue. Such a trial has no result.
+	// trialTimeout limits how long a contender may take to drain its queue. A trial that times out has no result.
 	trialTimeout = 9 * time.Minute
-	// holdTimeout is how long a handler may stay blocked while it waits to be killed. It is below every timeout and
-	// lease of a contender, so that a slow machine makes a trial fail, and cannot change its counts.
+	// holdTimeout is how long a handler may stay blocked while waiting to be killed. It is shorter than any contender's
+	// timeouts and leases, so a slow machine causes the trial to fail rather than skewing its counts.
 	holdTimeout = 20 * time.Second
 
 	ackPoll     = 20 * time.Millisecond
 	backlogPoll = time.Second
 )
 
-// A Trial runs one of the compared consumer programs (a contender) against a fake payment provider. It kills the worker
-// where the script says, and counts the refunds that are paid twice or never.
+// A Trial runs one consumer program (a contender) against a fake payment provider. It kills the worker at the points
+// specified by the script and counts the refunds that are paid twice or not at all.
 //
 // Its counts depend on the script and not on timing, because each kill interrupts exactly one refund:
 //   - One worker runs at a time, and it runs one handler at a time.
-//   - The handler is held at the script's point until its process is dead.
+//   - The handler is blocked at the scripted kill point until its process dies.
 //   - The kill waits until the worker has acked every message that it has finished.
 type Trial struct {
-	Program     string // the path of the contender's built program
+	Program     string // path to the contender's executable
 	Variant     string
 	SearchFirst bool // see [task.Task]
 	Provider    ProviderKind
-	Queue       Queue // empty, and for this trial alone
+	Queue       Queue // must be empty and not shared with other trials
 	Script      []Refund
 }
 
-// Run plays the script, waits until the contender has nothing left to do, and counts.
+// Run executes the script, waits until the contender has nothing left to do, and counts the outcomes.
 func (t Trial) Run(ctx context.Context) (OutcomeCounts, error) {
 	b, err := newBank(t.Provider, t.Script)
 	if err != nil {
@@ -47,7 +47,7 @@ func (t Trial) Run(ctx context.Context) (OutcomeCounts, error) {
 	listener := httptest.NewServer(b)
 	defer listener.Close()
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
-	defer cancel() // This kills a worker that an error has left running, before the listener waits for its requests.
+	defer cancel() // Kill any worker left running after an error, or listener.Close would wait for its requests.
 
 	r := &trialRun{Trial: t, bank: b, task: t.Queue.Task()}
 	r.task.Variant = t.Variant
@@ -71,10 +71,10 @@ type trialRun struct {
 
 	bank   *bank
 	task   task.Task
-	worker *workerProcess // the one that is alive
+	worker *workerProcess // the currently running worker
 }
 
-// playScript sends the script's messages, and injects its faults.
+// playScript sends the script's messages and injects its faults.
 func (r *trialRun) playScript(ctx context.Context) (err error) {
 	r.worker, err = startWorker(ctx, r.Program, r.task)
 	if err != nil {
@@ -102,7 +102,7 @@ func (r *trialRun) playRefund(ctx context.Context, refund Refund) error {
 	return nil
 }
 
-// killAndReplaceWorker kills the worker once its handler is held, and starts the next.
+// killAndReplaceWorker waits for the handler to block at its kill point, kills the worker, and starts a new one.
 func (r *trialRun) killAndReplaceWorker(ctx context.Context) (err error) {
 	select {
 	case <-r.bank.held:
@@ -121,8 +121,8 @@ func (r *trialRun) killAndReplaceWorker(ctx context.Context) (err error) {
 	return err
 }
 
-// awaitAcks waits until the messages that this worker has finished are gone. Many contenders ack in batches, and luck
-// would otherwise decide how many finished messages a kill brings back.
+// awaitAcks waits until the worker has acked every message that it finished. Many contenders ack in batches, so without
+// this wait, the number of finished messages redelivered after a kill would depend on timing.
 func (r *trialRun) awaitAcks(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, holdTimeout)
 	defer cancel()
@@ -138,8 +138,8 @@ func (r *trialRun) awaitAcks(ctx context.Context) error {
 	return nil
 }
 
-// awaitFinalState waits until only an operator could change an outcome. It stops the worker before it reads the state,
-// since a handler may still pay after its message is gone.
+// awaitFinalState waits until the queue holds only messages that need an operator. It then stops the worker before
+// reading the final state, because a handler may still pay after its message has been deleted.
 func (r *trialRun) awaitFinalState(ctx context.Context) (e TrialEndState, err error) {
 	err = r.pollUntil(ctx, backlogPoll, func() (bool, error) {
 		e, err = r.finalState(ctx)
@@ -163,14 +163,14 @@ func (r *trialRun) finalState(ctx context.Context) (e TrialEndState, err error) 
 	for _, charge := range e.Queued {
 		needsAttention, err := r.Queue.NeedsAttention(ctx, charge)
 		if err != nil || !needsAttention {
-			return e, err // One open message shows that the trial is not over.
+			return e, err // A single pending message is enough to show that the trial is still running.
 		}
 		e.NeedsAttention = append(e.NeedsAttention, charge)
 	}
 	return e, nil
 }
 
-// pollUntil calls done until it returns true. The worker must stay alive meanwhile.
+// pollUntil calls done periodically until it returns true. It fails if the worker exits in the meantime.
 func (r *trialRun) pollUntil(ctx context.Context, every time.Duration, done func() (bool, error)) error {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -192,6 +192,6 @@ func (r *trialRun) pollUntil(ctx context.Context, every time.Duration, done func
 type TrialResult struct {
 	Contender   string
 	Provider    ProviderKind
-	SearchFirst bool // the handler had a search that the contender does not bring
+	SearchFirst bool // whether the handler used a hand-written check for an earlier payment
 	Counts      OutcomeCounts
 }

@@ -17,14 +17,14 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// The variants of the worker. What a kill does to each is known, so a wrong count is the trial's fault.
+// Variants of the test worker. Each behaves predictably when killed, so an unexpected count indicates a bug in Trial.
 const (
 	acksLast  = "acks last"
 	acksFirst = "acks first"
 	givesUp   = "gives up"
 )
 
-// TestMain makes this program the worker too, if a trial has started it.
+// TestMain runs the test binary as a worker when it is started by a trial.
 func TestMain(m *testing.M) {
 	if os.Getenv(task.EnvStartedAt) != "" {
 		task.Main(work)
@@ -41,7 +41,7 @@ func work(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	for ctx.Err() == nil {
 		got, err := client.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{QueueUrl: &t.QueueURL, WaitTimeSeconds: 20})
 		if err != nil {
-			continue // The trial has stopped the worker, or the next poll will do.
+			continue // Retry, unless the trial has stopped the worker.
 		}
 		for _, m := range got.Messages {
 			pay := func() error {

@@ -12,12 +12,12 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// A workerProcess is one process of a contender.
-// It runs until its standard input ends, so it cannot outlive the comparison.
+// A workerProcess is a running instance of a contender. It exits when its standard input is closed, so it cannot
+// outlive the benchmark.
 type workerProcess struct {
 	*subprocess.Process
 
-	log bytes.Buffer // Read it only after the process has exited.
+	log bytes.Buffer // captured stderr; safe to read only after the process exits
 }
 
 func startWorker(ctx context.Context, program string, t task.Task) (*workerProcess, error) {
@@ -34,7 +34,7 @@ func startWorker(ctx context.Context, program string, t task.Task) (*workerProce
 	return w, nil
 }
 
-// kill sends SIGKILL, and fails unless that is what ended the process.
+// kill sends SIGKILL to the worker. It returns an error if the process exited for any other reason.
 func (w *workerProcess) kill() error {
 	err := w.Signal(syscall.SIGKILL)
 	if !w.WasKilled() || err != nil {
@@ -43,7 +43,7 @@ func (w *workerProcess) kill() error {
 	return nil
 }
 
-// stop lets the worker finish what it has started.
+// stop shuts the worker down gracefully and waits for it to exit.
 func (w *workerProcess) stop() error {
 	err := w.Stdin.Close()
 	if w.Wait() != nil {
@@ -52,7 +52,7 @@ func (w *workerProcess) stop() error {
 	return nil
 }
 
-// unexpectedExitError describes a worker that has ended in a way that the script does not provide for.
+// unexpectedExitError returns an error with the exit status and log of a worker that exited unexpectedly.
 func (w *workerProcess) unexpectedExitError() error {
 	return fmt.Errorf("a worker ended unexpectedly (error: %v):\n%s", w.Wait(), &w.log)
 }

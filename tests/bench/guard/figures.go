@@ -1,4 +1,4 @@
-// Package guard keeps a baseline of allocations and calls per message in a file, and reports which have grown.
+// Package guard detects regressions in allocations and calls per message by comparing them with a baseline file.
 package guard
 
 import (
@@ -10,21 +10,21 @@ import (
 	"strings"
 )
 
-// CostBaseline holds the costs per message, by name.
+// CostBaseline maps the name of each measurement to its cost per message.
 type CostBaseline map[string]float64
 
-// tolerance is how far a figure may exceed the committed one.
+// tolerance is the fraction by which a measurement may exceed the baseline.
 const tolerance = 0.05
 
-// KeepMin keeps the lower of a figure and the one that is there.
+// KeepMin stores v under name unless a lower value is already present.
 func (c CostBaseline) KeepMin(name string, v float64) {
 	if old, ok := c[name]; !ok || v < old {
 		c[name] = v
 	}
 }
 
-// Compare lists as problems the figures of got that exceed the baseline or are missing on one side. It lists as better
-// those that are so much lower that the baseline should be updated.
+// Compare checks got against the baseline. problems describes the measurements that exceed the tolerance or are missing
+// from either set. better describes those that improved enough that the baseline should be updated.
 func (c CostBaseline) Compare(got CostBaseline) (problems, better []string) {
 	for _, name := range slices.Sorted(maps.Keys(c)) {
 		is, ok := got[name]
@@ -49,22 +49,22 @@ func (c CostBaseline) Compare(got CostBaseline) (problems, better []string) {
 const comment = "# What a message costs at the least, by make bench-check; up to 5 % more pass. " +
 	"Rewritten by make bench-check ARGS=-rewrite\n"
 
-// Write makes the file.
+// Write saves the baseline to file.
 func (c CostBaseline) Write(file string) error {
 	var b strings.Builder
 	b.WriteString(comment)
 	for _, name := range slices.Sorted(maps.Keys(c)) {
 		fmt.Fprintf(&b, "%s: %.3f\n", name, c[name])
 	}
-	if err := os.WriteFile(file, []byte(b.String()), 0o644); err != nil { //nolint:gosec // a file of the repository
+	if err := os.WriteFile(file, []byte(b.String()), 0o644); err != nil { //nolint:gosec // the baseline is public
 		return fmt.Errorf("writing the figures: %w", err)
 	}
 	return nil
 }
 
-// ReadBaseline is the inverse of Write.
+// ReadBaseline reads a baseline saved by [CostBaseline.Write].
 func ReadBaseline(file string) (CostBaseline, error) {
-	text, err := os.ReadFile(file) //nolint:gosec // named by whoever starts the program
+	text, err := os.ReadFile(file) //nolint:gosec // the path comes from a command-line flag
 	if err != nil {
 		return nil, fmt.Errorf("the committed figures: %w", err)
 	}

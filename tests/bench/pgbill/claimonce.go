@@ -22,14 +22,15 @@ import (
 // idempotency record in different ways: one completes it in its own transaction, one makes a single provider call, and
 // one makes three calls that are each recorded as a step.
 
-// Handlers is how many quick handlers run at a time.
+// Handlers is the number of concurrent handlers in the fast workloads.
 const Handlers = 16
 
-// With this many slow handlers, claims fill many pages before the first of them ends. That is the hard case for
-// PostgreSQL's heap-only (HOT) updates, which need room on the row's own page.
+// slowHandlers is the number of concurrent handlers in the slow workloads. It is high enough that claims fill many
+// pages before the first handler returns. That is the hardest case for PostgreSQL's heap-only tuple (HOT) updates,
+// which need free space on the same page as the row.
 const slowHandlers = 400
 
-// A workload is a consumer without its source and store.
+// A workload is a named consumer configuration. Its source and store are filled in when it runs.
 type workload struct {
 	name   string
 	config consumer.Config
@@ -79,7 +80,7 @@ func stepsWorkload(name string, workers int, takes time.Duration) workload {
 	}}
 }
 
-// fakeProviderCall responds with an id as long as Stripe's.
+// fakeProviderCall simulates a provider call that returns an ID of the same length as a Stripe refund ID.
 func fakeProviderCall(takes time.Duration) func(ctx context.Context, key string) (string, error) {
 	return func(ctx context.Context, key string) (string, error) {
 		sleepWithJitter(ctx, takes)
@@ -103,7 +104,7 @@ func workloads() []workload {
 	}
 }
 
-// claimonceContender runs a workload. A fillfactor of 0 leaves the table as it is shipped.
+// claimonceContender returns a Contender that runs w. A fillfactor of 0 keeps claimonce's default.
 func claimonceContender(w workload, fillfactor int) Contender {
 	return Contender{
 		Name: "claimonce", Table: "claimonce_records", Run: w.run,

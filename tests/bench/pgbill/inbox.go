@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// inboxContender is what a team writes by hand: a row for each key, in the handler's transaction.
+// inboxContender returns a typical hand-written inbox, which inserts one row per key in the handler's transaction.
 func inboxContender() Contender {
 	return Contender{
 		Name: "hand-written inbox", Table: "inbox",

@@ -1,5 +1,5 @@
-// Package pgbill measures what a message costs a real PostgreSQL server. It counts bytes and calls, never time, so its
-// figures hold on other machines.
+// Package pgbill measures the load that each message puts on a real PostgreSQL server. It counts bytes and calls rather
+// than time, so the results do not depend on the machine.
 package pgbill
 
 import (
@@ -15,15 +15,16 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/backoff"
 )
 
-// A Contender is one of the compared ways to handle each message once, such as claimonce or an inbox table.
+// A Contender is a deduplication approach to be measured, such as claimonce or an inbox table.
 type Contender struct {
 	Name  string
-	Table string // holds one row for each message
-	Lacks string // what it does not guarantee
+	Table string // name of the table that holds one row per message
+	Lacks string // missing guarantees, shown in the "limits" column
 
 	// SetUp creates the contender's tables. It is not measured.
 	SetUp func(ctx context.Context, pool *pgxpool.Pool) error
-	// Run handles the messages with the keys from UUIDLikeKey(0) on, and returns when all are done.
+	// Run processes the given number of messages, using UUIDLikeKey(i) as the key of message i, and returns when all
+	// are done.
 	Run func(ctx context.Context, pool *pgxpool.Pool, messages int) error
 }
 
@@ -31,19 +32,19 @@ type Contender struct {
 type MessageCost struct {
 	RoundTrips, Commits, Updates float64
 	Log, Disk                    float64 // bytes
-	HeapOnly                     float64 // the share of the updates that wrote to no index
+	HeapOnly                     float64 // fraction of updates that did not write to an index
 }
 
-// keySuffix ends the key of each message.
+// keySuffix is the suffix shared by all message keys.
 const keySuffix = "-6b0d-4c7e-9a51-2f3d8c7b1e90"
 
-// UUIDLikeKey returns a key that looks like a UUID. The keys come in no order, as random ones do.
+// UUIDLikeKey returns a UUID-shaped key for message i. Consecutive keys are scattered, as random UUIDs would be.
 func UUIDLikeKey(i int) string {
 	const spread = 2654435761 // odd, so that no two keys are equal
 	return fmt.Sprintf("%08x%s", i*spread%(1<<32), keySuffix)
 }
 
-// InsertLedgerEntry is the handler's own write.
+// InsertLedgerEntry inserts the business row that a handler writes for each message.
 func InsertLedgerEntry(ctx context.Context, tx pgx.Tx, amount int) (id int64, err error) {
 	err = tx.QueryRow(ctx, `INSERT INTO entries (amount) VALUES ($1) RETURNING id`, amount).Scan(&id)
 	return id, err
@@ -51,7 +52,7 @@ func InsertLedgerEntry(ctx context.Context, tx pgx.Tx, amount int) (id int64, er
 
 // A costMeter runs contenders, one at a time.
 type costMeter struct {
-	admin    *pgxpool.Pool // Its search_path finds the contender's tables.
+	admin    *pgxpool.Pool // has the contender's tables on its search_path
 	messages int
 }
 
@@ -64,7 +65,8 @@ func (m costMeter) measureContender(ctx context.Context, c Contender) (MessageCo
 	if err := c.SetUp(ctx, m.admin); err != nil {
 		return MessageCost{}, err
 	}
-	// After a checkpoint, each changed page is logged whole. So no run may meet one by chance.
+	// The first change to a page after a checkpoint writes the whole page to the WAL. Force a checkpoint now so that
+	// one does not occur mid-run and skew the results.
 	if _, err := m.admin.Exec(ctx, `CHECKPOINT`); err != nil {
 		return MessageCost{}, err
 	}
@@ -89,8 +91,8 @@ func (m costMeter) measureContender(ctx context.Context, c Contender) (MessageCo
 	return bill, err
 }
 
-// runContender returns once the contender's sessions have ended,
-// because only then have they reported all their statistics.
+// runContender runs c and then waits for its database sessions to close, because their statistics may be incomplete
+// until then.
 func (m costMeter) runContender(ctx context.Context, c Contender) (roundTrips int64, err error) {
 	var trips roundTripCounter
 	cfg := m.admin.Config()
@@ -111,9 +113,9 @@ func (m costMeter) runContender(ctx context.Context, c Contender) (roundTrips in
 	return trips.Load(), err
 }
 
-// The disk is the table with its indexes, less the pages that hold no row. Later rows fill those, and a busy server
-// adds up to 4 MB of them at once, which would blur the figure of a short run.
-// Only the rows of messages count, since claimonce's table also holds a reconciler's checkpoints.
+// selectTable reads a table's per-message statistics. Disk usage covers the table and its indexes but excludes empty
+// pages, which later rows will fill. A busy server allocates up to 4 MB of these at once, which would distort the
+// result of a short run. Only message rows are counted, because claimonce's table also holds reconciler checkpoints.
 const selectTable = `SELECT live, n_tup_upd::float8 / live, n_tup_hot_upd::float8 / greatest(n_tup_upd, 1),
 	(pg_total_relation_size(relid) - pg_relation_size(relid) + pages * current_setting('block_size')::float8) / live
 	FROM pg_stat_user_tables,
@@ -131,7 +133,7 @@ func (m costMeter) readTableStats(ctx context.Context, table string) (b MessageC
 	return b, err
 }
 
-// checkOneEntryPerMessage fails unless each message of the last run has inserted exactly one ledger entry.
+// checkOneEntryPerMessage verifies that the last run inserted exactly one ledger entry per message.
 func (m costMeter) checkOneEntryPerMessage(ctx context.Context) error {
 	var once bool
 	const statement = `SELECT count(*) = $1 AND count(DISTINCT amount) = $1 FROM entries`

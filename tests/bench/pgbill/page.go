@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/report"
 )
 
-// Autovacuum looks every second instead of every minute, so that a short run meets it as a long one does.
+// Autovacuum wakes every second instead of every minute, so that it affects a short run as it would a long one.
 const serverOptions = "-c autovacuum_naptime=1 -c checkpoint_timeout=1h -c shared_buffers=128MB"
 
 const contendersHeader = `PostgreSQL %s, with autovacuum, and %d messages per run.

@@ -7,19 +7,19 @@ import (
 	"strings"
 )
 
-// pageName is the one page that all benchmarks write their blocks into.
+// pageName is the Markdown file to which all benchmarks write their results.
 const pageName = "benchmarks.md"
 
-// UpdatePostgres replaces the tables of PostgreSQL in a folder's benchmarks.md.
+// UpdatePostgres replaces the PostgreSQL results in folder/benchmarks.md.
 func UpdatePostgres(folder, tables string) error {
 	return replaceMarkdownBlocks(folder, map[string]string{"postgres": tables})
 }
 
-// replaceMarkdownBlocks replaces the named blocks of the page, and keeps all other text. So a run of one part cannot
-// destroy the figures of another. A block lies between the lines <!-- begin NAME --> and <!-- end NAME -->.
+// replaceMarkdownBlocks replaces the named blocks in benchmarks.md and preserves everything else, so that one benchmark
+// cannot overwrite the results of another. A block is delimited by the lines <!-- begin NAME --> and <!-- end NAME -->.
 func replaceMarkdownBlocks(folder string, blocks map[string]string) error {
 	file := filepath.Join(folder, pageName)
-	old, err := os.ReadFile(file) //nolint:gosec // the page that the command names
+	old, err := os.ReadFile(file) //nolint:gosec // the path comes from a command-line flag
 	if err != nil {
 		return fmt.Errorf("reading the page: %w", err)
 	}
@@ -37,7 +37,7 @@ func replaceMarkdownBlocks(folder string, blocks map[string]string) error {
 }
 
 func saveFile(file string, text []byte) error {
-	if err := os.WriteFile(file, text, 0o644); err != nil { //nolint:gosec // a page for everybody
+	if err := os.WriteFile(file, text, 0o644); err != nil { //nolint:gosec // the report is public
 		return fmt.Errorf("writing the report: %w", err)
 	}
 	return nil

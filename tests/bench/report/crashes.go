@@ -8,19 +8,19 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/crash"
 )
 
-// CrashComparison holds the results of the crash benchmark, in the order of the tables' rows. Each says what became of
-// the refunds of one consumer program (a contender) whose workers were killed.
+// CrashComparison holds the results of the crash benchmark in table row order. Each result counts the refund outcomes
+// for one consumer program (a contender) whose workers were killed.
 type CrashComparison []crash.TrialResult
 
-// UpdatePage updates the summary of crashes in a folder's benchmarks.md.
+// UpdatePage updates the crash summary in folder/benchmarks.md.
 func (c CrashComparison) UpdatePage(folder string) error {
 	return replaceMarkdownBlocks(folder, map[string]string{"crashes": c.summaryTable()})
 }
 
-// String returns all tables.
+// String renders the summary and the detailed tables as Markdown.
 func (c CrashComparison) String() string { return c.summaryTable() + "\n" + c.outcomeCountTables() }
 
-// summaryTable has a row for each contender, and a column for each provider.
+// summaryTable renders a table with one row per contender and one column per provider.
 func (c CrashComparison) summaryTable() string {
 	var b strings.Builder
 	b.WriteString("| the provider … |")
@@ -48,8 +48,8 @@ func (c CrashComparison) contenders() []string {
 	return names
 }
 
-// summaryCell names every outcome except "paid once". Double and lost payments are bold, because nobody is alerted to
-// them.
+// summaryCell formats the count of every outcome except "paid once". Duplicate and lost payments are shown in bold
+// because they happen silently.
 func (c CrashComparison) summaryCell(contender string, p crash.ProviderKind) string {
 	i := slices.IndexFunc(c, func(r crash.TrialResult) bool { return r.Contender == contender && r.Provider == p })
 	if i < 0 {
@@ -75,7 +75,7 @@ func (c CrashComparison) summaryCell(contender string, p crash.ProviderKind) str
 	return strings.Join(parts, ", ")
 }
 
-// outcomeCountTables has a table for each provider, with a column for each outcome.
+// outcomeCountTables renders one table per provider, with a column for each outcome.
 func (c CrashComparison) outcomeCountTables() string {
 	var tables []string
 	for _, p := range crash.ProviderKinds() {
@@ -101,7 +101,7 @@ func (c CrashComparison) outcomeCountTables() string {
 	return strings.Join(tables, "\n")
 }
 
-// describeHarmfulFaults says which faults led to another outcome than the wanted one.
+// describeHarmfulFaults lists the faults that led to an outcome other than PaidOnce.
 func describeHarmfulFaults(t crash.OutcomeCounts) string {
 	var parts []string
 	for _, m := range crash.Faults() {

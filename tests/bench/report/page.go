@@ -15,16 +15,16 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/contest"
 )
 
-// CostComparison holds the figures of one comparison of costs.
+// CostComparison holds the settings and results of the cost benchmark.
 type CostComparison struct {
 	Machine                            string
 	Rounds, Messages, Records, Workers int
-	ApacheKafka                        bool // not the broker in the server process
+	ApacheKafka                        bool // whether Apache Kafka was used instead of the fake broker
 	Figures                            []contest.ContenderStats
 }
 
-// UpdatePage updates the figures of one transport in a folder: its block of benchmarks.md, and its plot. For SQS it
-// also updates the ratios.
+// UpdatePage updates the transport's plot and its block of benchmarks.md, both in folder. For SQS, it also updates the
+// table of ratios.
 func (c CostComparison) UpdatePage(folder, transport string) error {
 	figures := c.statsFor(transport)
 	name := strings.ReplaceAll(strings.ToLower(transport), " ", "-")
@@ -45,7 +45,8 @@ func (c CostComparison) UpdatePage(folder, transport string) error {
 	return saveFile(filepath.Join(folder, plot), drawCPUBars(title, figures))
 }
 
-// caption says how a transport's figures were measured. Each transport has its own, since it can be measured alone.
+// caption describes how the results for transport were measured. Each transport has its own caption because it can be
+// benchmarked separately.
 func (c CostComparison) caption(transport string) string {
 	load := fmt.Sprintf("%d messages per run", c.Messages)
 	broker := "franz-go's fake broker"
@@ -64,7 +65,7 @@ func (c CostComparison) caption(transport string) string {
 		c.Machine, c.Rounds, c.Workers, load, note)
 }
 
-// Table writes the same figures without the plots.
+// Table writes the results for all transports to w as Markdown tables, without plots.
 func (c CostComparison) Table(w io.Writer) error {
 	fmt.Fprintf(w, "%s\n", c.Machine)
 	var errs []error
@@ -88,7 +89,7 @@ func (c CostComparison) statsFor(transport string) []contest.ContenderStats {
 	return out
 }
 
-// costTable compares each contender with the first.
+// costTable writes a table of each contender's costs, using the first contender as the baseline for relative CPU.
 func costTable(w io.Writer, figures []contest.ContenderStats) error {
 	var b strings.Builder
 	b.WriteString("| | CPU µs per message (range) | relative CPU | messages/s | allocations | peak MiB | " +
@@ -103,7 +104,7 @@ func costTable(w io.Writer, figures []contest.ContenderStats) error {
 	return err
 }
 
-// formatOrDash writes a dash for a figure that was not measured, such as the allocations of the JVM.
+// formatOrDash formats v, or returns a dash if v is zero because it was not measured, as with allocations on the JVM.
 func formatOrDash(format string, v float64) string {
 	if v == 0 {
 		return "–"
@@ -124,7 +125,7 @@ func formatCalls(f contest.ContenderStats) string {
 	return strings.Join(parts, " ")
 }
 
-// formatRatios compares claimonce over SQS with each other contender that does the same work.
+// formatRatios renders a table that compares claimonce on SQS with the other contenders that do the same work.
 func formatRatios(figures []contest.ContenderStats) string {
 	byName := map[string]contest.ContenderStats{}
 	for _, f := range figures {
@@ -146,7 +147,7 @@ func formatRatios(figures []contest.ContenderStats) string {
 	return b.String()
 }
 
-// DescribeMachine describes the machine, for the caption of a table.
+// DescribeMachine returns a summary of the CPU, platform, and Go version for use in table captions.
 func DescribeMachine() string {
 	model := "an unknown processor"
 	if info, err := os.ReadFile("/proc/cpuinfo"); err == nil {

@@ -10,8 +10,8 @@ import (
 func TestCallersShareOnlyALaterSuccessOnTheirServer(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		servers []string // of the callers that arrive during the first round
-		rounds  []error  // the results of all rounds
+		servers []string // the server used by each caller that arrives during the first round
+		rounds  []error  // the result of each confirmation round
 	}{
 		"the running round is too early": {[]string{"a"}, []error{nil, nil}},
 		"the next round serves all":      {[]string{"a", "a", "a"}, []error{nil, nil}},

@@ -24,7 +24,8 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
-// release returns the schema of a release with up to three migrations: a table, a column and an index.
+// release returns the schema of a fictitious release with the given number of migrations. The first creates a table,
+// the second adds a column, and the third adds an index.
 func release(migrations int) pgtable.Schema {
 	return pgtable.Schema{
 		Table: "notes",
@@ -54,7 +55,7 @@ func migrate(t *testing.T, pool *pgxpool.Pool, s pgtable.Schema, want ...string)
 	}
 }
 
-// wantCheck wants no error if advice is empty.
+// wantCheck asserts that Check fails with an ErrMisconfigured that contains advice, or succeeds if advice is empty.
 func wantCheck(t *testing.T, pool *pgxpool.Pool, s pgtable.Schema, advice string) {
 	t.Helper()
 	err := (&pgtable.Table{Pool: pool, Name: s.Table}).Check(t.Context(), s)
@@ -66,7 +67,7 @@ func wantCheck(t *testing.T, pool *pgxpool.Pool, s pgtable.Schema, advice string
 	}
 }
 
-// openWrite returns a worker's transaction that has written to the table.
+// openWrite simulates a worker by writing to the table in a transaction, which it returns uncommitted.
 func openWrite(t *testing.T, pool *pgxpool.Pool) pgx.Tx {
 	t.Helper()
 	tx, err := pool.Begin(t.Context())
@@ -78,7 +79,7 @@ func openWrite(t *testing.T, pool *pgxpool.Pool) pgx.Tx {
 	return tx
 }
 
-// awaitBlockedBy returns the process that waits for a transaction.
+// awaitBlockedBy waits until tx blocks another backend and returns that backend's PID.
 func awaitBlockedBy(t *testing.T, pool *pgxpool.Pool, tx pgx.Tx) int {
 	t.Helper()
 	const blocked = `SELECT coalesce(min(pid), 0) FROM pg_stat_activity WHERE $1 = ANY (pg_blocking_pids(pid))`
@@ -95,7 +96,7 @@ func TestReleasesShareATable(t *testing.T) {
 	t.Parallel()
 	pool := pooltest.Connect(t, pgtest.NewSchemaURL(t), func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 	migrate(t, pool, release(1), "001.sql")
-	pgtest.QueryValue[int](t, pool, insertNote) // The old worker has prepared its statement.
+	pgtest.QueryValue[int](t, pool, insertNote) // Prepare the statement, as a worker on the old release would.
 	wantCheck(t, pool, release(3), "migration 002.sql has not run")
 	wantCheck(t, pool, release(3), "migration 003.sql has not run")
 
@@ -195,7 +196,7 @@ func TestChangesByHandAreNamedAndLeftAlone(t *testing.T) {
 		pool := pooltest.Connect(t, pgtest.NewSchemaURL(t), func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 		migrate(t, pool, release(3), "001.sql", "002.sql", "notes_urgent")
 		pgtest.MustExec(t, pool, change)
-		wantCheck(t, pool, release(3), advice) // Migrate may replace the connection, and so undo a SET.
+		wantCheck(t, pool, release(3), advice) // Check first, since Migrate may reconnect and lose the SET.
 		added, err := release(3).Migrate(t.Context(), pool)
 		if len(added) > 0 || errors.Is(err, store.ErrMisconfigured) != (advice != "") {
 			t.Errorf("%s: got %q and error %v", change, added, err)
@@ -216,7 +217,8 @@ func TestOnlyAChangeNeedsTheOwner(t *testing.T) {
 	}
 }
 
-// A second table would be empty, so every duplicate of a finished operation would run again.
+// The error must suggest checking the search_path before creating a table. If the table exists in another schema, a new
+// one would be empty, so duplicates of finished operations would run again.
 func TestAdviceForAMissingTableBeginsWithTheSearchPath(t *testing.T) {
 	t.Parallel()
 	err := (&pgtable.Table{Pool: pooltest.Pool(t), Name: "notes"}).Check(t.Context(), release(1))

@@ -1,5 +1,5 @@
 // Command claimoncekafka is the consumer that represents this library in the Kafka benchmarks. It keeps its idempotency
-// records in DynamoDB if the benchmark's task names a table, or else in memory.
+// records in DynamoDB if the benchmark's task specifies a table, and in memory otherwise.
 package main
 
 import (
@@ -67,7 +67,7 @@ func openStore(t task.Task) (store.Store, error) {
 	return memstore.New(), nil
 }
 
-// discardStore accepts every write and keeps nothing, so that the cost of a store cannot hide that of scheduling.
+// discardStore accepts and discards every write, so that store overhead does not mask the cost of scheduling.
 type discardStore struct{ *memstore.Store }
 
 // CompareAndSwap implements [store.Store].

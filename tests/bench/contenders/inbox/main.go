@@ -1,5 +1,5 @@
-// Command inbox is the hand-written inbox: it inserts each key into PostgreSQL, and runs the handler in the same
-// transaction. Its messages come from SQS.
+// Command inbox is a hand-written SQS consumer that uses the inbox pattern: it inserts each idempotency key into
+// PostgreSQL and runs the handler in the same transaction.
 package main
 
 import (

@@ -1,5 +1,6 @@
-// Command kafkaloop is the baseline of the Kafka benchmarks: a hand-written franz-go consumer. It runs partitions in
-// parallel, each in order, and commits offsets after the handler. It deduplicates only if its task has a table.
+// Command kafkaloop is a hand-written franz-go consumer that serves as the baseline for the Kafka benchmarks. It
+// processes partitions in parallel, preserving order within each, and commits offsets after the handler returns. It
+// deduplicates only if the task specifies a table.
 package main
 
 import (
@@ -56,8 +57,8 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	return nil
 }
 
-// newRecordHandler returns the work for one record. With a table, it claims the key before the handler, and stores the
-// result afterwards.
+// newRecordHandler returns a function that processes one record. If the task specifies a table, the function claims the
+// key before running the handler and stores the result afterward.
 func newRecordHandler(ctx context.Context, t task.Task, meter *task.RunMeter) func(*kgo.Record) error {
 	if t.Table == "" {
 		return func(r *kgo.Record) error {

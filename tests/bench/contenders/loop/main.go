@@ -1,5 +1,6 @@
-// Command loop is the hand-written SQS consumer that the benchmarks use as their baseline: receive ten, conditional
-// put, handler, conditional update, batch delete.
+// Command loop is the hand-written SQS consumer that serves as the benchmark baseline. It receives and deletes messages
+// in batches of ten. It claims each one with a conditional put, runs the handler, and stores the result with a
+// conditional update.
 package main
 
 import (
@@ -36,7 +37,7 @@ func claimHandleAndComplete(
 		if claim.Done {
 			queue.Delete(m)
 		}
-		return nil // else somebody works on it
+		return nil // The operation is either done or claimed by another worker.
 	}
 	receipt, err := meter.HandleBody(body)
 	if err != nil {

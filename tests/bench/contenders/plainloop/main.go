@@ -1,4 +1,5 @@
-// Command plainloop keeps no record: it receives a message, runs the handler, and deletes the message.
+// Command plainloop is an SQS consumer without deduplication. It receives a message, runs the handler, and deletes the
+// message.
 package main
 
 import (

@@ -1,5 +1,5 @@
-// Command benthos runs the core of Benthos (Redpanda Connect) with its dedupe processor and a DynamoDB cache. It brings
-// its own input and cache, because Benthos's AWS plug-ins are in another module with another license.
+// Command benthos runs the core of Benthos (Redpanda Connect) with its dedupe processor and a DynamoDB cache. It
+// implements its own input and cache because Benthos's AWS plugins are in a separate module under a different license.
 package main
 
 import (
@@ -38,7 +38,7 @@ logger:
   level: ERROR
 `
 
-// The caches: ours on DynamoDB, and the one from the example in the processor's documentation.
+// Cache configurations: our DynamoDB cache, and the in-memory cache from the dedupe processor's documentation.
 const (
 	tableCache  = "operations: {}"
 	memoryCache = "memory: {default_ttl: 60s}"

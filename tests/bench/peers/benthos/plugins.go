@@ -14,10 +14,10 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// These plug-ins let Benthos do the same work as claimonce in the benchmarks: read SQS, deduplicate in DynamoDB, and
+// These plugins let Benthos do the same work as claimonce in the benchmarks: read SQS, deduplicate in DynamoDB, and
 // run the refund handler.
 
-// A sqsInput receives ten messages at a time and deletes them in batches, as Benthos's own SQS input does.
+// An sqsInput receives ten messages at a time and deletes them in batches, as Benthos's own SQS input does.
 type sqsInput struct {
 	queue *byhand.BatchingQueue
 	got   []types.Message
@@ -25,7 +25,7 @@ type sqsInput struct {
 
 func (*sqsInput) Connect(context.Context) error { return nil }
 
-// Read is called by one goroutine.
+// Read needs no locking because Benthos calls it from a single goroutine.
 func (i *sqsInput) Read(ctx context.Context) (*service.Message, service.AckFunc, error) {
 	for len(i.got) == 0 {
 		var err error
@@ -51,12 +51,12 @@ func (i *sqsInput) Close(context.Context) error {
 	return nil
 }
 
-// dynamoDedupeCache implements Add as one conditional put. Benthos's dedupe processor calls nothing else, so only the
-// handler can record that a message was handled.
+// dynamoDedupeCache is a Benthos cache that implements Add as a conditional put. The dedupe processor calls no other
+// method, so recording success is left to the handler.
 type dynamoDedupeCache struct {
 	table     byhand.ClaimTable
 	completes bool
-	owners    sync.Map // by key, until the completion
+	owners    sync.Map // owner token of each key that is claimed but not yet completed
 }
 
 func (c *dynamoDedupeCache) Add(ctx context.Context, key string, value []byte, _ *time.Duration) error {
@@ -90,7 +90,7 @@ func (*dynamoDedupeCache) Delete(context.Context, string) error { return nil }
 
 func (*dynamoDedupeCache) Close(context.Context) error { return nil }
 
-// complete stores the result of a key that Add has claimed.
+// complete stores the result for a key claimed by Add.
 func (c *dynamoDedupeCache) complete(ctx context.Context, key string, result any) error {
 	owner, _ := c.owners.LoadAndDelete(key)
 	name, ok := owner.(string)
@@ -100,7 +100,7 @@ func (c *dynamoDedupeCache) complete(ctx context.Context, key string, result any
 	return c.table.Complete(ctx, key, name, result)
 }
 
-// A handlerProcessor is the last processor.
+// A handlerProcessor runs the refund handler as the last stage of the pipeline.
 type handlerProcessor struct {
 	meter *task.RunMeter
 	table *dynamoDedupeCache

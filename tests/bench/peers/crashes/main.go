@@ -1,5 +1,6 @@
 // Command crashes counts the payments that each contender (a consumer written with claimonce, by hand, or with another
-// library) repeats or loses when its workers are killed. Run it in the module's folder, where it builds the contenders.
+// library) duplicates or loses when its workers are killed. Run it from the module root so that it can build the
+// contenders.
 package main
 
 import (
@@ -27,7 +28,7 @@ import (
 
 type contender struct {
 	name    string
-	program string // its folder
+	program string // source directory, relative to the module root
 	variant string
 	open    queueOpener
 }
@@ -53,8 +54,8 @@ func contenders() []contender {
 	}
 }
 
-// supportsProvider is false only for a lookup function that calls what the provider lacks. A recovery that is merely
-// the wrong choice takes part, so that the table shows what it costs.
+// supportsProvider reports whether c can run against p. It returns false only if c's lookup function needs an API that
+// p lacks. A recovery that is merely a poor choice for p still runs, so that the results show the consequences.
 func (c contender) supportsProvider(p crash.ProviderKind) bool {
 	switch c.variant {
 	case task.Lookup:
@@ -102,7 +103,7 @@ func run(ctx context.Context, args []string) error {
 	}
 	defer stop()
 
-	const refundsPerFault = 10 // The page's text names this number.
+	const refundsPerFault = 10 // This number is quoted in benchmarks.md.
 	c := crashComparison{folder: folder, postgres: postgres, script: crash.ScriptedRefunds(refundsPerFault)}
 	if err := c.buildContenders(ctx, chosen); err != nil {
 		return err
@@ -119,9 +120,9 @@ func run(ctx context.Context, args []string) error {
 	return tables.UpdatePage(*out)
 }
 
-// A crashComparison is what all trials share.
+// A crashComparison holds the configuration shared by all trials.
 type crashComparison struct {
-	folder   string // of the built programs
+	folder   string // directory for the compiled programs
 	postgres string
 	script   []crash.Refund
 }
@@ -139,7 +140,8 @@ func (c crashComparison) buildContenders(ctx context.Context, all []contender) e
 	return nil
 }
 
-// runAllTrials runs all trials at the same time, since they mostly wait for redeliveries and leases.
+// runAllTrials runs all trials concurrently, since they spend most of their time waiting for messages to be redelivered
+// and leases to expire.
 func (c crashComparison) runAllTrials(ctx context.Context, all []contender) ([]crash.TrialResult, error) {
 	var results []crash.TrialResult
 	var rowContenders []contender

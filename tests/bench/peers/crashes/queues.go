@@ -18,13 +18,12 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// A queueOpener makes the queue of one trial, in which one of the compared consumers is killed while it pays refunds.
-// postgres is the address of the server that all trials share.
+// A queueOpener creates the queue for one crash trial. postgres is the URL of the server shared by all trials.
 type queueOpener func(ctx context.Context, postgres string) (crash.Queue, error)
 
 func openSQS(ctx context.Context, _ string) (crash.Queue, error) { return crash.OpenSQS(ctx, 0) }
 
-// sqsWithDatabase is for a worker that reads from SQS and writes to PostgreSQL.
+// sqsWithDatabase pairs a queue with a database, for workers that read from SQS and write to PostgreSQL.
 type sqsWithDatabase struct {
 	crash.Queue
 
@@ -49,7 +48,7 @@ func (d sqsWithDatabase) Task() task.Task {
 	return t
 }
 
-// newDatabase returns the address of an empty database. It goes away with the server.
+// newDatabase creates an empty database and returns its URL. It needs no cleanup because the server is temporary.
 func newDatabase(ctx context.Context, postgres string) (string, error) {
 	conn, err := pgx.Connect(ctx, postgres)
 	if err != nil {
@@ -63,14 +62,14 @@ func newDatabase(ctx context.Context, postgres string) (string, error) {
 	return postgres + "&dbname=" + name, nil
 }
 
-// riverQueue is River's table of jobs. A job is a message, and a discarded job is a dead letter.
+// riverQueue adapts River's job table to [crash.Queue], treating jobs as messages and discarded jobs as dead letters.
 type riverQueue struct {
 	database string
 	pool     *pgxpool.Pool
 	client   *river.Client[pgx.Tx]
 }
 
-// riverQueueOpener returns an opener whose jobs have so many attempts.
+// riverQueueOpener returns a queueOpener for a River queue that attempts each job up to maxAttempts times.
 func riverQueueOpener(maxAttempts int) queueOpener {
 	return func(ctx context.Context, postgres string) (crash.Queue, error) {
 		database, err := newDatabase(ctx, postgres)

@@ -1,4 +1,5 @@
-// Command middleware counts the charges of one payment behind idempotency middlewares, and prints a Markdown table.
+// Command middleware counts how many times a retried payment is charged with each idempotency middleware and prints the
+// results as a Markdown table.
 package main
 
 import (
@@ -26,17 +27,17 @@ import (
 
 const payment = `{"cents":4200,"card":"visa"}`
 
-// A retryScenario is a first request, and one retry with the same key.
+// A retryScenario describes an initial request followed by one retry with the same idempotency key.
 type retryScenario struct {
 	name  string
-	first paymentHandler // what the first run does after its charge
+	first paymentHandler // what the handler does after charging the first request
 	retry string         // the retry's body
 
 	hangUp  bool // the client hangs up after the charge
-	overlap bool // the retry comes while the first run goes on
+	overlap bool // the retry arrives while the first request is still being handled
 }
 
-// A paymentHandler returns its status.
+// A paymentHandler handles a payment request and returns the HTTP status code.
 type paymentHandler func(context.Context) int
 
 func slowHandler(d time.Duration) paymentHandler {
@@ -72,7 +73,7 @@ func main() {
 	}
 }
 
-// run returns the number of charges, and the retry's status.
+// run executes the scenario and returns the number of charges and the HTTP status of the retry.
 func (s retryScenario) run(ctx context.Context, serve serveFunc) (int32, int, error) {
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -94,7 +95,7 @@ func (s retryScenario) run(ctx context.Context, serve serveFunc) (int32, int, er
 	responded := make(chan struct{})
 	go func() {
 		defer close(responded)
-		_, _ = postPayment(first, l.Addr(), payment) // Several scenarios break this request.
+		_, _ = postPayment(first, l.Addr(), payment) // This request is expected to fail in several scenarios.
 	}()
 	select {
 	case err := <-stopped:
@@ -131,7 +132,7 @@ func postPayment(ctx context.Context, to net.Addr, body string) (int, error) {
 
 const lease = time.Second
 
-// A serveFunc serves h until the listener is closed. All keep their records in memory.
+// A serveFunc serves h until the listener is closed. Every middleware under test keeps its records in memory.
 type serveFunc func(l net.Listener, h paymentHandler) error
 
 func (h paymentHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -143,7 +144,7 @@ func serveUnprotected(l net.Listener, h paymentHandler) error {
 	return (&http.Server{Handler: h, ReadTimeout: time.Minute}).Serve(l)
 }
 
-// Fiber's default lock has no lease, and covers only one process.
+// serveWithFiber uses Fiber's default lock, which has no lease and works only within a single process.
 func serveWithFiber(l net.Listener, h paymentHandler) error {
 	app := fiber.New()
 	app.Use(recovery.New(), idempotency.New(idempotency.Config{KeyHeader: "Idempotency-Key"}))
@@ -151,7 +152,7 @@ func serveWithFiber(l net.Listener, h paymentHandler) error {
 	return app.Listener(l, fiber.ListenConfig{DisableStartupMessage: true})
 }
 
-// AtMostOnce needs no help from the handler, so all servers run the same one.
+// serveWithClaimonce uses AtMostOnce, which requires no changes to the handler, so every server can run the same code.
 func serveWithClaimonce(l net.Listener, h paymentHandler) error {
 	e, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true, Dedupe: dedupe.Config{
 		Lease: lease, MaxClockSkew: 2 * lease, Logger: slog.New(slog.DiscardHandler),

@@ -1,4 +1,4 @@
-// Command postgres measures what a message costs PostgreSQL with claimonce, with an inbox, and with River.
+// Command postgres compares the per-message load that claimonce, an inbox table, and River put on PostgreSQL.
 package main
 
 import (
@@ -51,7 +51,7 @@ type ledgerEntryArgs struct {
 
 func (ledgerEntryArgs) Kind() string { return "book" }
 
-// A ledgerEntryWorker completes each job in the transaction that books its entry.
+// A ledgerEntryWorker inserts a ledger entry and completes the job in the same transaction.
 type ledgerEntryWorker struct {
 	river.WorkerDefaults[ledgerEntryArgs]
 

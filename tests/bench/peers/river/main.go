@@ -1,4 +1,4 @@
-// Command river is a River client that works on refunds, for the comparison of crashes.
+// Command river is the River worker that processes refunds in the crash benchmark.
 package main
 
 import (
@@ -17,7 +17,8 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// By default River rescues the job of a dead worker after an hour. It asks for a job timeout below that time.
+// By default, River waits an hour before rescuing a dead worker's job, which is too long for a trial. It requires the
+// job timeout to be shorter than the rescue delay.
 const (
 	rescueAfter = time.Minute
 	jobTimeout  = 45 * time.Second
@@ -44,7 +45,7 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 		return fmt.Errorf("the client: %w", err)
 	}
 	meter.StartMeasuring()
-	running := context.WithoutCancel(ctx) // River would cancel its jobs with this context.
+	running := context.WithoutCancel(ctx) // Otherwise canceling ctx would also cancel running jobs.
 	if err := client.Start(running); err != nil {
 		return fmt.Errorf("the start: %w", err)
 	}
@@ -59,7 +60,7 @@ type refundWorker struct {
 	meter *task.RunMeter
 }
 
-// Work completes the job itself, which River advises to make a rerun less likely.
+// Work pays the refund and then completes the job in a transaction, as River recommends to make a rerun less likely.
 // https://riverqueue.com/docs/transactional-job-completion
 func (r *refundWorker) Work(ctx context.Context, job *river.Job[refundjob.Args]) error {
 	if _, err := r.meter.Handle(task.Refund(job.Args)); err != nil {

@@ -1,5 +1,5 @@
-// Command watermill runs Watermill's router and Deduplicator on a DynamoDB repository. It brings its own SQS
-// subscriber, because Watermill's is not published where this module gets its dependencies.
+// Command watermill runs Watermill's router and Deduplicator with a DynamoDB repository. It implements its own SQS
+// subscriber because Watermill's is not available from the module proxy that this project uses.
 package main
 
 import (
@@ -31,7 +31,7 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 		KeyFactory: middleware.NewMessageHasherFromMetadataField(task.KeyAttribute),
 		Timeout:    time.Minute, // the documented default
 	}
-	if t.Variant != task.KeysInMemory { // Watermill's own repository is the default.
+	if t.Variant != task.KeysInMemory { // By default, Watermill uses an in-memory repository.
 		deduplicator.Repository = repo
 	}
 	router.AddMiddleware(deduplicator.Middleware)

@@ -16,9 +16,9 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 
-// A sqsSubscriber stands in for Watermill's SQS subscriber in the benchmarks, and follows its documented settings. Each
-// concurrent worker receives its own messages, runs them in turn, and deletes each with one call. It receives ten at a
-// time; Watermill's default is one.
+// An sqsSubscriber stands in for Watermill's SQS subscriber in the benchmarks and follows its documented behavior. Each
+// worker receives its own messages, processes them sequentially, and deletes them individually. It receives ten
+// messages at a time, whereas Watermill's default is one.
 type sqsSubscriber struct {
 	client  *sqs.Client
 	workers int
@@ -75,8 +75,8 @@ func (s *sqsSubscriber) receiveLoop(ctx context.Context, url string, out chan<- 
 	}
 }
 
-// deliverAndAwaitAck says whether the message was acknowledged. Once the router has the message, it waits for the
-// result even during a shutdown.
+// deliverAndAwaitAck passes m to the router and reports whether it was acked and deleted. Once the router has accepted
+// the message, the call waits for the result even during shutdown.
 func (s *sqsSubscriber) deliverAndAwaitAck(
 	ctx context.Context, url string, m types.Message, out chan<- *message.Message,
 ) bool {

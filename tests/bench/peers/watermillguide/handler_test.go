@@ -20,10 +20,11 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file runs the Watermill handler that docs/own-loop.md links to: see addHandler.
-// It is here because this module already needs Watermill.
+// This file tests the Watermill handler that docs/own-loop.md links to; see addHandler. It lives in the benchmark
+// module because that module already depends on Watermill.
 
-// slowBank ignores keys. It pays each request, and its first response is lost.
+// slowBank is a fake provider that does not deduplicate. It pays on every request, and the first response for each key
+// is lost.
 type slowBank struct{ paid map[string]int }
 
 func (b *slowBank) refund(payload []byte) func(context.Context, *dedupe.Operation) (string, error) {
@@ -42,7 +43,7 @@ func (b *slowBank) find(_ context.Context, q reconcile.Query) (id string, found 
 	return "re_1", b.paid[q.DownstreamKey] > 0, nil
 }
 
-// deadLetters keeps the reason of each message that is published to it.
+// deadLetters is a publisher that records the Reason metadata of each message.
 type deadLetters struct{ reasons []string }
 
 func (d *deadLetters) Publish(_ string, messages ...*message.Message) error {
@@ -93,7 +94,7 @@ func TestWatermillHandlerPaysOnce(t *testing.T) {
 		router.AddMiddleware(func(next message.HandlerFunc) message.HandlerFunc {
 			return func(m *message.Message) ([]*message.Message, error) {
 				deliveries++
-				if deliveries > 3 { // Fake time stands still while a nacked message spins, so end that here.
+				if deliveries > 3 { // Break the redelivery loop, which would keep the fake clock from advancing.
 					t.Error("a message was nacked, and came back at once")
 					return nil, nil
 				}
@@ -109,7 +110,7 @@ func TestWatermillHandlerPaysOnce(t *testing.T) {
 		<-router.Running()
 		began := time.Now()
 
-		for _, key := range []string{"order-17", "order-17", ""} { // Each Publish returns at the ack.
+		for _, key := range []string{"order-17", "order-17", ""} { // Publish blocks until the message is acked.
 			m := message.NewMessage(watermill.NewUUID(), []byte("4200"))
 			m.Metadata.Set("Idempotency-Key", key)
 			if err := broker.Publish("refunds", m); err != nil {

@@ -1,5 +1,5 @@
-// Command watermillkafka is Watermill's router on its subscriber for Kafka. Its Deduplicator keeps the keys in the
-// task's table, or else in memory.
+// Command watermillkafka runs Watermill's router with its Kafka subscriber. The Deduplicator stores keys in DynamoDB if
+// the task specifies a table, and in memory otherwise.
 package main
 
 import (
@@ -57,7 +57,7 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	meter.StartMeasuring()
 	go func() {
 		<-ctx.Done()
-		if t.Table != "" { // Close drops the acks of handlers that still run. The wait counts in no figure.
+		if t.Table != "" { // Let handlers finish, or Close drops their acks. The delay does not affect the results.
 			time.Sleep(2 * time.Second)
 		}
 		if err := router.Close(); err != nil {

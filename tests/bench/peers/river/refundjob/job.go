@@ -1,4 +1,4 @@
-// Package refundjob is the River job that the comparison of crashes inserts, and that its worker runs.
+// Package refundjob defines the River job shared by the crash benchmark and its River worker.
 package refundjob
 
 import (
