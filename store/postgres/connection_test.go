@@ -51,7 +51,7 @@ func TestReadOnlyConnectionsAreDropped(t *testing.T) {
 			return book(b, succeed)(ctx, op)
 		})
 		if failure == nil {
-			t.Error("the first transaction got a connection that can write")
+			t.Error("the first transaction succeeded, want it to fail on a read-only connection")
 		}
 		b.wantEntries(t, 2)
 	})
@@ -102,7 +102,7 @@ func TestSendTxRejectsAnotherDatabase(t *testing.T) {
 		pgtest.MustExec(t, tx, "CREATE SCHEMA "+schema)
 		applyMigrations(t, tx)
 		if postgres.SendTx(t.Context(), client, tx, key, store.OutboxMessage{To: "entries", Key: "e-1"}) == nil {
-			t.Error("got no error for a message that no relay will find")
+			t.Error("SendTx accepted a transaction on a different database, where no relay would find the message")
 		}
 		return io.EOF
 	}), io.EOF)
@@ -117,8 +117,8 @@ func TestWaitForAConnectionEnds(t *testing.T) {
 		want          store.State
 		unavailable   bool
 	}{
-		"no other effect":  {dedupe.AtLeastOnce(), true, store.StateRetryable, true},
-		"after a provider": {dedupe.AtMostOnce(), false, store.StateUnknown, false},
+		"no other effect":       {dedupe.AtLeastOnce(), true, store.StateRetryable, true},
+		"after a provider call": {dedupe.AtMostOnce(), false, store.StateUnknown, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -170,21 +170,21 @@ func TestEveryReadLeavesAConnectionThatTurnedReadOnly(t *testing.T) {
 		return func() error { return errOf(b.store.List(ctx, q)) }
 	}
 	for name, read := range map[string]func() error{
-		"a relay's list":      list(store.Query{AwaitingRelay: true}),
-		"a reconciler's list": list(store.Query{Attention: true}),
-		"a scan":              list(store.Query{}),
-		"whole records":       list(store.Query{Full: true}),
-		"a record":            func() error { return errOf(b.store.Load(ctx, key)) },
-		"the size":            func() error { return errOf(b.store.Size(ctx)) },
-		"the check":           func() error { return b.store.Check(ctx) },
-		"the trail":           func() error { return errOf(trail.HistoryByHash(ctx, "", "book", key.Hash())) },
-		"the trail's check":   func() error { return trail.Check(ctx) },
+		"List for the relay":      list(store.Query{AwaitingRelay: true}),
+		"List for the reconciler": list(store.Query{Attention: true}),
+		"List without a filter":   list(store.Query{}),
+		"List with full records":  list(store.Query{Full: true}),
+		"Load":                    func() error { return errOf(b.store.Load(ctx, key)) },
+		"Size":                    func() error { return errOf(b.store.Size(ctx)) },
+		"Check":                   func() error { return b.store.Check(ctx) },
+		"audit HistoryByHash":     func() error { return errOf(trail.HistoryByHash(ctx, "", "book", key.Hash())) },
+		"audit Check":             func() error { return trail.Check(ctx) },
 	} {
 		wantErr(t, read(), nil)
 		b.onEachConnection(t, `SET default_transaction_read_only = on`)
 		wantErr(t, read(), nil)
 		if pgtest.QueryValue[string](t, b.pool, `SHOW transaction_read_only`) == "on" {
-			t.Errorf("%s: the pool has kept a read-only connection", name)
+			t.Errorf("%s: the pool kept a read-only connection", name)
 			b.pool.Reset()
 		}
 	}
@@ -215,7 +215,7 @@ func TestRelayFollowsASwitchoverToTheStandby(t *testing.T) {
 
 	pair.Demote()
 	if relay.RunOnce(t.Context()) == nil {
-		t.Error("got no error while no server can write")
+		t.Error("RunOnce succeeded even though both servers are read-only")
 	}
 	pair.Promote()
 	producer := process(t, pooltest.Connect(t, pair.MultiHostURL), dedupe.AtLeastOnce(), cfg)

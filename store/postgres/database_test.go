@@ -35,6 +35,6 @@ func TestUnreachableDatabaseIsNoWrongSetup(t *testing.T) {
 	defer s.Close()
 	err := s.Check(t.Context())
 	if err == nil || errors.Is(err, store.ErrMisconfigured) || !strings.Contains(err.Error(), "host, port") {
-		t.Errorf("got %v, want an error that passes and says what to look at", err)
+		t.Errorf("got %v, want a transient error that suggests checking the host and port", err)
 	}
 }

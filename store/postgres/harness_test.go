@@ -102,7 +102,7 @@ func (b bank) bookEach(t *testing.T, n int, h handler, again func(error) bool) {
 	b.pool.Reset() // A fault may have broken idle connections.
 	stored := pgtest.QueryValue[[]int64](t, b.pool, `SELECT array_agg(id ORDER BY key::int) FROM entries`)
 	if !slices.Equal(ids, stored) {
-		t.Errorf("callers got the ids %v, want the stored %v", ids, stored)
+		t.Errorf("callers got IDs %v, want the stored IDs %v", ids, stored)
 	}
 }
 

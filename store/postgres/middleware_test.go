@@ -60,6 +60,6 @@ func TestOnlyASuccessCommitsTheHandlersTransaction(t *testing.T) {
 		h.PostAndWantResponse(later, idemhttptest.WithKey(later[:3]))
 	}
 	if got := pgtest.QueryValue[string](t, pool, "SELECT array_agg(status)::text FROM payments"); got != "{201}" {
-		t.Errorf("got the rows %s, want {201}", got)
+		t.Errorf("got rows %s, want {201}", got)
 	}
 }

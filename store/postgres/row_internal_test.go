@@ -28,7 +28,7 @@ func TestRowsOfVersion01(t *testing.T) {
 	}
 	data, err := os.ReadFile("../../tests/compat/v0.1/postgres-rows.json")
 	if err != nil || json.Unmarshal(data, &rows) != nil || len(rows) == 0 {
-		t.Fatalf("got no rows: %v", err)
+		t.Fatalf("failed to load the v0.1 rows: %v", err)
 	}
 	attention := map[string]store.AttentionReason{ // Attention reasons are stored as numbers.
 		"exhausted": store.AttentionExhausted, "unknown": store.AttentionUnknown,
@@ -61,7 +61,7 @@ func TestMembersAreNamedByTheStoredTags(t *testing.T) {
 	t.Parallel()
 	for path, rec := range fieldtest.RecordPerField(t) {
 		if document := toJSON(reflect.ValueOf(rec)); !hasMember(document, path) {
-			t.Errorf("got the document %v, want the member %s", document, path)
+			t.Errorf("got document %v, want it to contain field %s", document, path)
 		}
 	}
 }
@@ -71,7 +71,7 @@ func TestEveryStoredNameIsPinned(t *testing.T) {
 	var pinned any
 	data, err := os.ReadFile("../../tests/compat/v0.1/postgres.json")
 	if err != nil || json.Unmarshal(data, &pinned) != nil {
-		t.Fatalf("got no record: %v", err)
+		t.Fatalf("failed to load the v0.1 record: %v", err)
 	}
 	for path := range fieldtest.RecordPerField(t) {
 		if !hasMember(pinned, path) {

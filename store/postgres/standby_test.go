@@ -65,10 +65,10 @@ func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
 		interrupt, settings string
 		pooler              bool
 	}{
-		"the store's timeout":  {interrupt: "SELECT"},
+		"store timeout":        {interrupt: "SELECT"},
 		"cancel":               {interrupt: pooltest.CancelSyncWaitsSQL},
-		"cancel and PgBouncer": {interrupt: pooltest.CancelSyncWaitsSQL, pooler: true},
-		"cancel in silence":    {interrupt: pooltest.CancelSyncWaitsSQL, settings: "&client_min_messages=error"},
+		"cancel via PgBouncer": {interrupt: pooltest.CancelSyncWaitsSQL, pooler: true},
+		"cancel, no warning":   {interrupt: pooltest.CancelSyncWaitsSQL, settings: "&client_min_messages=error"},
 		"local commits":        {interrupt: pooltest.CancelSyncWaitsSQL, settings: "&synchronous_commit=local"},
 		"terminate":            {interrupt: pooltest.TerminateSyncWaitsSQL},
 	} {
@@ -86,7 +86,7 @@ func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
 			pair.DisconnectStandby()
 			pair.ExecRepeatedly(c.interrupt)
 			if at(address).try(t, 15*time.Second, provider.pay) == nil {
-				t.Error("got a success without the standby")
+				t.Error("the operation succeeded while the standby was disconnected")
 			}
 			// No session may be left waiting for replication.
 			pair.WaitUntil(`SELECT count(*) = 0 FROM pg_stat_activity WHERE wait_event = 'SyncRep'`)
@@ -111,7 +111,7 @@ func TestBeginWaitsForTheStandby(t *testing.T) {
 		short, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
 		if _, err := provider.payInStep(short, op); err == nil || provider.payments > 0 {
-			t.Error("the step may begin, although the standby lacks its step record")
+			t.Error("the step was allowed to run before its start was replicated to the standby")
 		}
 		stop()
 		pair.ReconnectStandby()
@@ -141,10 +141,10 @@ func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
 		}()
 		pair.WaitUntil(`SELECT count(*) = 1 FROM entries`)
 		if leave(); <-result == nil {
-			t.Error("got a success without the standby")
+			t.Error("the operation succeeded while the standby was disconnected")
 		}
 		if _, err := first.do(t, key, book(first, succeed)); err == nil {
-			t.Error("another process replayed a success without the standby")
+			t.Error("another process replayed the result before it was replicated to the standby")
 		}
 		stop()
 		pair.ReconnectStandby()
@@ -178,10 +178,10 @@ func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
 	relay, err := outbox.NewRelay(eager, key.Operation)
 	wantErr(t, err, nil)
 	if flushErr, passErr := outbox.Flush(t.Context(), b.client, key), relay.RunOnce(t.Context()); sent != 0 {
-		t.Errorf("got %d messages and the errors %v and %v, want no message", sent, flushErr, passErr)
+		t.Errorf("got %d messages and errors %v and %v, want no messages", sent, flushErr, passErr)
 	}
 	if err := pgx.BeginFunc(t.Context(), b.pool, send); err == nil || errors.Is(err, outbox.ErrDuplicate) {
-		t.Errorf("the same work again: got %v, want an error that does not call it done", err)
+		t.Errorf("repeated SendTx: got %v, want an error other than ErrDuplicate", err)
 	}
 	stop()
 	pair.ReconnectStandby()
@@ -227,7 +227,7 @@ func TestPromotedStandbyDoesNotConfirmTheOldPrimarysWrite(t *testing.T) {
 	b := process(t, pool, dedupe.AtMostOnce(), dedupe.Config{})
 	_, err := b.do(t, key, func(context.Context, *dedupe.Operation) (int64, error) {
 		if pgtest.QueryValue[int](t, standby, `SELECT count(*) FROM claimonce_records`) != 1 {
-			t.Error("the handler runs, although the new primary lacks its claim")
+			t.Error("the handler ran even though its claim is missing from the new primary")
 		}
 		return 1, nil
 	})
@@ -272,7 +272,7 @@ func (o outage) await(t *testing.T, condition string) {
 	defer cancel()
 	for !pgtest.QueryValue[bool](t, o.observer.pool, `SELECT coalesce(`+condition+`, false) FROM claimonce_records`) {
 		if !backoff.Sleep(ctx, 20*time.Millisecond) {
-			t.Fatalf("the records never met the condition %s", condition)
+			t.Fatalf("timed out waiting for the records to satisfy %s", condition)
 		}
 	}
 }

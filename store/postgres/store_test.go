@@ -44,7 +44,7 @@ func TestStoreClosesOnlyItsOwnPool(t *testing.T) {
 	shared.Close()
 	wantErr(t, shared.Check(t.Context()), nil)
 	if own.Check(t.Context()) == nil {
-		t.Error("got an open pool after Close")
+		t.Error("the store's own pool is still open after Close")
 	}
 }
 
@@ -87,7 +87,7 @@ func TestStoredFormIsReadableAndStable(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	if _, ok := b.store.Describe().ClockSkew(); !ok {
-		t.Error("got no clock skew after two calls")
+		t.Error("the clock skew is still unknown after two calls")
 	}
 }
 
@@ -183,7 +183,7 @@ func TestLostPreparedStatementIsExplained(t *testing.T) {
 	b := newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 	pgtest.MustExec(t, b.pool, `DEALLOCATE ALL`) // as if a pooler had switched connections
 	if err := b.store.Check(t.Context()); !strings.Contains(fmt.Sprint(err), "default_query_exec_mode=exec") {
-		t.Errorf("got %v, want the setting for poolers", err)
+		t.Errorf("got %v, want an error that suggests the setting for connection poolers", err)
 	}
 }
 
@@ -370,7 +370,7 @@ func TestRefundWithLabelsTakesLessThan1500BytesOfAPage(t *testing.T) {
 		FROM claimonce_records r, pg_class c, pg_options_to_table(c.reloptions)
 		WHERE c.oid = r.tableoid AND option_name = 'fillfactor'`)
 	if got >= 1500 {
-		t.Errorf("got %d bytes with the row's share of free space, want less than 1500", got)
+		t.Errorf("got %d bytes including the row's share of free space, want less than 1500", got)
 	}
 }
 
@@ -383,6 +383,6 @@ func TestSizeSurvivesAResetOfTheCounters(t *testing.T) {
 	size, err := b.store.Size(t.Context())
 	wantErr(t, err, nil)
 	if size.Records != 300_000 {
-		t.Errorf("got %d records, want the 300000 of the last ANALYZE", size.Records)
+		t.Errorf("got %d records, want 300000, the estimate from the last ANALYZE", size.Records)
 	}
 }

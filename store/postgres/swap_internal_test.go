@@ -21,13 +21,13 @@ func TestConflictOfEveryClaimWaitsForTheStandby(t *testing.T) {
 			stored.Revision = "another"
 			for _, later := range []time.Duration{0, time.Second} { // The claim is either resent or rebuilt later.
 				if isOwnEarlierWrite(stored, *r.Apply(&store.Record{}, claim, now.Add(later)).Next) {
-					t.Errorf("handler %s, gap %v, %v later: the conflict needs no confirmation", kind, gap, later)
+					t.Errorf("handler %s, gap %v, %v later: claim would not wait for the standby", kind, gap, later)
 				}
 			}
 			renewed := *r.Apply(&stored, rules.RenewLease{Owner: "own"}, now.Add(time.Second)).Next
 			renewed.Revision = "renewed"
 			if !isOwnEarlierWrite(stored, renewed) {
-				t.Errorf("handler %s, gap %v: a renewal's conflict waits for the standby", kind, gap)
+				t.Errorf("handler %s, gap %v: a conflicting renewal should not wait for the standby", kind, gap)
 			}
 		}
 	}

@@ -22,12 +22,12 @@ func TestStoreWarnsDailyOnlyIfNothingDeletesExpiredRecords(t *testing.T) {
 		daysExpired, warnings int
 		afterEachCheck        func(*testing.T, bank)
 	}{
-		"nothing deletes":         {10, 2, func(*testing.T, bank) {}},
+		"no sweeper is running":   {10, 2, func(*testing.T, bank) {}},
 		"a weekly job is not due": {7, 0, func(*testing.T, bank) {}},
-		"pg_cron after a pause":   {30, 0, run(`DELETE FROM claimonce_records WHERE expires_at < now()`)},
+		"pg_cron job resumes":     {30, 0, run(`DELETE FROM claimonce_records WHERE expires_at < now()`)},
 		"a slow sweeper catches up": {30, 0, run(`DELETE FROM claimonce_records
 			WHERE id = (SELECT id FROM claimonce_records ORDER BY sweep_after LIMIT 1)`)},
-		"another process after a pause": {30, 0, func(t *testing.T, b bank) {
+		"another process resumes sweeping": {30, 0, func(t *testing.T, b bank) {
 			_, err := postgres.New(b.pool).Sweep(t.Context())
 			wantErr(t, err, nil)
 		}},

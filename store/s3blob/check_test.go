@@ -48,58 +48,58 @@ func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
 		rules []string
 		want  error
 	}{
-		"as documented":   {[]string{rule(under("blobs/expires/"), days(17))}, fine},
-		"later":           {[]string{rule(under("blobs/expires/"), days(400))}, fine},
-		"a day too early": {[]string{rule(under("blobs/expires/"), days(16))}, tooEarly},
-		"none":            {nil, never},
-		"another folder":  {[]string{rule(under("logs/"), days(1))}, never},
-		"another folder, and a good one": {
+		"as documented":        {[]string{rule(under("blobs/expires/"), days(17))}, fine},
+		"longer than required": {[]string{rule(under("blobs/expires/"), days(400))}, fine},
+		"a day too early":      {[]string{rule(under("blobs/expires/"), days(16))}, tooEarly},
+		"no rules":             {nil, never},
+		"unrelated prefix":     {[]string{rule(under("logs/"), days(1))}, never},
+		"unrelated prefix plus a valid rule": {
 			[]string{rule(under("logs/"), days(1)), rule(under("blobs/expires/"), days(17))}, fine,
 		},
 		// The next four cases would also delete blobs that must be kept forever.
-		"the whole bucket": {[]string{rule(under(""), days(17))}, tooEarly},
-		"the folder above": {[]string{rule(under("blobs/"), days(17))}, tooEarly},
-		"what is kept forever": {
+		"expires the whole bucket":  {[]string{rule(under(""), days(17))}, tooEarly},
+		"expires the parent prefix": {[]string{rule(under("blobs/"), days(17))}, tooEarly},
+		"expires permanent blobs": {
 			[]string{rule(under("blobs/expires/"), days(17)), rule(under("blobs/keep/"), days(400))}, tooEarly,
 		},
-		"a part of what is kept": {
+		"expires some permanent blobs": {
 			[]string{rule(under("blobs/expires/"), days(17)), rule(under("blobs/keep/aa"), days(400))}, tooEarly,
 		},
-		"a part, too early": {
+		"expires some blobs too early": {
 			[]string{rule(under("blobs/expires/"), days(17)), rule(under("blobs/expires/aa"), days(3))}, tooEarly,
 		},
-		"a part alone": {[]string{rule(under("blobs/expires/aa"), days(17))}, never},
-		"a date": {
+		"covers only some blobs": {[]string{rule(under("blobs/expires/aa"), days(17))}, never},
+		"expires on a fixed date": {
 			[]string{rule(under("blobs/expires/"), "<Date>2087-01-01T00:00:00Z</Date>")}, tooEarly,
 		},
-		"by a tag only":       {[]string{rule(tagged, days(17))}, never},
-		"by a tag, too early": {[]string{rule(tagged, days(1))}, tooEarly},
-		"by a size only": {
+		"tag filter only":       {[]string{rule(tagged, days(17))}, never},
+		"tag filter, too early": {[]string{rule(tagged, days(1))}, tooEarly},
+		"size filter only": {
 			[]string{rule("<Filter><ObjectSizeGreaterThan>5</ObjectSizeGreaterThan></Filter>", days(1))}, tooEarly,
 		},
-		"an old rule":            {[]string{rule("<Prefix>blobs/expires/</Prefix>", days(17))}, fine},
-		"an old rule, too early": {[]string{rule("<Prefix>blobs/</Prefix>", days(3))}, tooEarly},
-		"switched off": {
+		"legacy rule format":            {[]string{rule("<Prefix>blobs/expires/</Prefix>", days(17))}, fine},
+		"legacy rule format, too early": {[]string{rule("<Prefix>blobs/</Prefix>", days(3))}, tooEarly},
+		"disabled rule": {
 			[]string{strings.Replace(rule(under("blobs/expires/"), days(1)), "Enabled", "Disabled", 1)}, never,
 		},
-		"removes markers of deleted ones": {
+		"only removes delete markers": {
 			[]string{rule(under(""), "<ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>")}, never,
 		},
-		"archives the whole bucket":          {[]string{good, moves("", "DEEP_ARCHIVE", days(1))}, tooEarly},
-		"archives before it expires":         {[]string{good, moves("blobs/expires/", "GLACIER", days(16))}, tooEarly},
-		"archives once it has expired":       {[]string{good, moves("blobs/expires/", "GLACIER", days(17))}, fine},
-		"archives what is kept, years later": {[]string{good, moves("blobs/keep/", "GLACIER", days(4000))}, tooEarly},
-		"archives at a date": {
+		"archives the whole bucket": {[]string{good, moves("", "DEEP_ARCHIVE", days(1))}, tooEarly},
+		"archives before expiry":    {[]string{good, moves("blobs/expires/", "GLACIER", days(16))}, tooEarly},
+		"archives after expiry":     {[]string{good, moves("blobs/expires/", "GLACIER", days(17))}, fine},
+		"archives permanent blobs":  {[]string{good, moves("blobs/keep/", "GLACIER", days(4000))}, tooEarly},
+		"archives on a fixed date": {
 			[]string{good, moves("blobs/expires/", "GLACIER", "<Date>2087-01-01T00:00:00Z</Date>")}, tooEarly,
 		},
-		"archives another folder": {[]string{good, moves("logs/", "GLACIER", days(1))}, fine},
-		"moves to a class that can be read": {
+		"archives an unrelated prefix": {[]string{good, moves("logs/", "GLACIER", days(1))}, fine},
+		"transitions to a readable storage class": {
 			[]string{good, moves("", "STANDARD_IA", days(30)), moves("", "GLACIER_IR", days(90))}, fine,
 		},
-		"would archive, but is switched off": {
+		"disabled archive rule": {
 			[]string{good, strings.Replace(moves("", "GLACIER", days(1)), "Enabled", "Disabled", 1)}, fine,
 		},
-		"moves to another class, no expiry.": {
+		"rule without an expiration": {
 			[]string{"<Rule><ID>r</ID><Status>Enabled</Status><Filter><Prefix></Prefix></Filter></Rule>"}, never,
 		},
 	} {
@@ -116,7 +116,7 @@ func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
 				t.Errorf("got %v, want %v", err, c.want)
 			}
 			if errors.Is(c.want, never) && errors.Is(err, store.ErrMisconfigured) {
-				t.Errorf("got %v, want it to be no reason not to start", err)
+				t.Errorf("got %v, want an error that does not prevent startup", err)
 			}
 		})
 	}

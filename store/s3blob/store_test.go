@@ -132,7 +132,7 @@ func TestCallsAreRepeatedWhereTheResponseDidNotCome(t *testing.T) {
 			}
 			b.faults = append(b.faults, fault)
 			if got, err := s.Get(t.Context(), blob); err != nil || string(got) != "whole" || b.calls != 4 {
-				t.Errorf("get: got %q, %v after %d calls, want it whole after 2 more", got, err, b.calls)
+				t.Errorf("get: got %q, %v after %d calls, want the complete blob after 4", got, err, b.calls)
 			}
 		})
 	}
@@ -182,7 +182,7 @@ func TestWhatIsKeptForeverIsUnderAPrefixOfItsOwn(t *testing.T) {
 	}
 	for _, path := range []string{"/results/app/results/expires/" + blob, "/results/app/results/keep/" + blob} {
 		if _, ok := b.objects[path]; !ok {
-			t.Errorf("%s is not there", path)
+			t.Errorf("object %s does not exist", path)
 		}
 	}
 	if got := b.header.Get("X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id"); got != "alias/results" {
@@ -228,7 +228,7 @@ func TestNewNamesAllProblems(t *testing.T) {
 	}
 	for _, part := range []string{"client", "bucket", "Window", "Prefix"} {
 		if !strings.Contains(err.Error(), part) {
-			t.Errorf("got %v, want it to name %s", err, part)
+			t.Errorf("got %v, want it to mention %s", err, part)
 		}
 	}
 }
@@ -244,13 +244,13 @@ func TestEveryCallNamesTheBucketsOwner(t *testing.T) {
 	} {
 		err := call()
 		if got := b.header.Get("X-Amz-Expected-Bucket-Owner"); got != owner {
-			t.Errorf("%s: got the owner %q (%v), want %s", name, got, err, owner)
+			t.Errorf("%s: got owner %q (%v), want %s", name, got, err, owner)
 		}
 	}
 	for _, bad := range []string{"", "acme"} {
 		_, err := s3blob.New(s3.New(s3.Options{}), "results", s3blob.Config{Owner: bad})
 		if !strings.Contains(fmt.Sprint(err), "Owner") {
-			t.Errorf("Owner %q on AWS: got %v, want a rejection", bad, err)
+			t.Errorf("Owner %q on AWS: got %v, want an error that mentions Owner", bad, err)
 		}
 	}
 }
@@ -264,14 +264,14 @@ func TestBucket(t *testing.T) {
 	})
 	s := s3blob.Bucket("results", s3blob.Config{})
 	if err := s.CheckAtStartup(t.Context()); err != nil || b.calls != 1 {
-		t.Fatalf("got %v after %d calls, want a store after one", err, b.calls)
+		t.Fatalf("got %v after %d calls, want success after 1", err, b.calls)
 	}
 	if err := s.Put(t.Context(), blob, []byte("whole"), time.Now().Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
 	for path := range b.objects {
 		if !strings.HasPrefix(path, "/results/") {
-			t.Errorf("put to %s, want the bucket in the path, since the server is no AWS one", path)
+			t.Errorf("got path %s, want path-style addressing for a non-AWS endpoint", path)
 		}
 	}
 	if got, err := s.Get(t.Context(), blob); err != nil || string(got) != "whole" {
@@ -298,7 +298,7 @@ func TestBucketSaysWhatIsMissing(t *testing.T) {
 		"no bucket": {
 			env: local, fault: responds(http.StatusNotFound, "NoSuchBucket"), setup: true, says: "results",
 		},
-		"not allowed": {
+		"access denied": {
 			env: local, fault: responds(http.StatusForbidden, "AccessDenied"), setup: true, says: "results",
 		},
 		"no server": {env: local, says: "results"},
@@ -316,7 +316,7 @@ func TestBucketSaysWhatIsMissing(t *testing.T) {
 			err := s3blob.Bucket("results", s3blob.Config{}).CheckAtStartup(ctx)
 			if err == nil || errors.Is(err, store.ErrMisconfigured) != c.setup ||
 				!strings.Contains(err.Error(), c.says) {
-				t.Errorf("got %v, want an error that speaks of %q, misconfigured: %t", err, c.says, c.setup)
+				t.Errorf("got %v, want an error that mentions %q, misconfigured: %t", err, c.says, c.setup)
 			}
 		})
 	}

@@ -17,7 +17,7 @@ import (
 // vary by machine.
 func checkCostBaseline(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("check", flag.ContinueOnError)
-	file := flags.String("figures", "figures.txt", "file with the baseline of costs per message")
+	file := flags.String("figures", "figures.txt", "file containing the baseline costs per message")
 	rewrite := flags.Bool("rewrite", false, "replace the baseline with this run's costs")
 	if err := flags.Parse(args); err != nil {
 		return err
@@ -46,10 +46,10 @@ func checkCostBaseline(ctx context.Context, args []string) error {
 		fmt.Fprintln(os.Stdout, line)
 	}
 	if len(problems) > 0 {
-		return fmt.Errorf("a message costs more than %s says; if that has to be, write it anew with: "+
+		return fmt.Errorf("costs per message exceed the baseline in %s; if this is expected, update it with: "+
 			"make bench-check ARGS=-rewrite\n%s", *file, strings.Join(problems, "\n"))
 	}
-	fmt.Fprintf(os.Stdout, "%d figures are as %s says\n", len(want), *file)
+	fmt.Fprintf(os.Stdout, "all %d measurements are within the baseline in %s\n", len(want), *file)
 	return nil
 }
 

@@ -35,7 +35,7 @@ func runCompareCommand(ctx context.Context, args []string) error {
 	contenders := c.contenders()
 	withCrashes, withPostgres := c.isPartSelected("crashes"), c.isPartSelected("PostgreSQL")
 	if len(contenders) == 0 && !withCrashes && !withPostgres {
-		return fmt.Errorf("no contender or part is called %q", c.only)
+		return fmt.Errorf("no contender or part matches %q", c.only)
 	}
 	var errs []error
 	if withCrashes {
@@ -53,19 +53,19 @@ func runCompareCommand(ctx context.Context, args []string) error {
 
 func (c *compareCommand) parseFlags(args []string) error {
 	flags := flag.NewFlagSet("compare", flag.ContinueOnError)
-	flags.IntVar(&c.rounds, "rounds", 5, "how often each contender runs; medians are reported")
+	flags.IntVar(&c.rounds, "rounds", 5, "number of runs per contender; medians are reported")
 	flags.IntVar(&c.messages, "messages", 10_000, "messages per run with DynamoDB or PostgreSQL")
 	flags.IntVar(&c.records, "records", 100_000, "messages per run over Kafka with records in memory")
 	flags.IntVar(&c.workers, "workers", 64, "number of concurrent handlers")
 	flags.DurationVar(&c.latency, "latency", 0, "delay added to each DynamoDB and SQS call")
 	flags.DurationVar(&c.receives, "receives", 0, "delay added to each ReceiveMessage; default: the same as -latency")
 	flags.StringVar(&c.only, "only", "",
-		`parts (crashes, sqs, kafka, dynamodb, postgres) or contenders ("sqs claimonce"), with commas between them`)
+		`comma-separated parts (crashes, sqs, kafka, dynamodb, postgres) or contenders ("sqs claimonce") to run`)
 	flags.StringVar(&c.brokers, "brokers", os.Getenv("CLAIMONCE_KAFKA_BROKERS"),
-		"an Apache Kafka to use, host:port with commas; default: a fake in the server process")
-	flags.StringVar(&c.out, "out", "", "folder of the page to update; default: the tables are only printed")
+		"comma-separated Apache Kafka brokers (host:port); default: a fake broker in the server process")
+	flags.StringVar(&c.out, "out", "", "update benchmarks.md in this directory; default: only print the tables")
 	flags.StringVar(&c.profiles, "profiles", "",
-		"folder for a CPU profile of each contender; profiling costs a little itself")
+		"directory in which to write each contender's CPU profile; profiling adds a small overhead")
 	return flags.Parse(args)
 }
 
@@ -84,7 +84,7 @@ func (c *compareCommand) contenders() []contest.Contender {
 	return slices.DeleteFunc(contest.FilterContenders(all, c.only), func(one contest.Contender) bool {
 		leftOut := one.ApacheOnly && c.brokers == ""
 		if leftOut {
-			fmt.Fprintf(os.Stderr, "%s is left out: it needs an Apache Kafka (make kafka-up)\n", one.Name)
+			fmt.Fprintf(os.Stderr, "skipping %s, which requires Apache Kafka (run make kafka-up)\n", one.Name)
 		}
 		return leftOut
 	})
@@ -112,7 +112,7 @@ func (c *compareCommand) measureCosts(ctx context.Context, contenders []contest.
 		if usual && contest.HasAllContenders(figures, transport) {
 			errs = append(errs, page.UpdatePage(c.out, transport))
 		} else {
-			fmt.Fprintf(os.Stderr, "The published figures for %s stay as they are.\n", transport)
+			fmt.Fprintf(os.Stderr, "The published results for %s were not updated.\n", transport)
 		}
 	}
 	return errors.Join(errs...)

@@ -19,7 +19,7 @@ import (
 // tenants. Each part updates only its own figures.
 func benchScaling(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("scale", flag.ContinueOnError)
-	rounds := flags.Int("rounds", 3, "how often each contender runs; medians are reported")
+	rounds := flags.Int("rounds", 3, "number of runs per contender; medians are reported")
 	messages := flags.Int("messages", 5000, "maximum messages per SQS run; runs with slow calls use fewer")
 	workers := flags.String("workers", "16,64,256", "comma-separated numbers of concurrent handlers")
 	latencies := flags.String("latencies", "10", "comma-separated delays, in ms, added to each DynamoDB and SQS call")
@@ -27,7 +27,7 @@ func benchScaling(ctx context.Context, args []string) error {
 	records := flags.String("records", "10000,1000000",
 		"comma-separated numbers of records to prefill; a million take about 2 GB in the server process")
 	only := flags.String("only", "", "run only this part: sqs or tenants")
-	out := flags.String("out", "", "folder of the page to update; default: the tables are only printed")
+	out := flags.String("out", "", "update benchmarks.md in this directory; default: only print the tables")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func benchScaling(ctx context.Context, args []string) error {
 	case "tenants":
 		return benchTenants(ctx, *rounds, *out)
 	}
-	return fmt.Errorf("-only: no part is called %q; use sqs or tenants", *only)
+	return fmt.Errorf("-only: unknown part %q; use sqs or tenants", *only)
 }
 
 // benchTenants compares the CPU cost per message with one tenant and with many, and fails if the ratio is too high. It
@@ -78,7 +78,7 @@ func benchTenants(ctx context.Context, rounds int, out string) error {
 	}
 	fmt.Fprint(os.Stdout, "\n", result)
 	if result.CPURatio() > maxRatio {
-		return fmt.Errorf("%s need %.2f times the CPU of one; the target is %d", many.Name, result.CPURatio(), maxRatio)
+		return fmt.Errorf("%s use %.2fx the CPU of one tenant; limit is %dx", many.Name, result.CPURatio(), maxRatio)
 	}
 	if out == "" {
 		return nil

@@ -67,7 +67,7 @@ func TestAppendNeedsOnlyInsert(t *testing.T) {
 	}
 	audittest.MustAppend(t, table, audittest.SampleEntries(audittest.NthOperationKey(1), 2)...)
 	if _, err := table.Sweep(t.Context(), time.Hour); !errors.Is(err, store.ErrMisconfigured) {
-		t.Errorf("a writer sweeps: got %v, want ErrMisconfigured", err)
+		t.Errorf("Sweep with only the INSERT privilege: got %v, want ErrMisconfigured", err)
 	}
 }
 
@@ -84,7 +84,7 @@ func TestWorkerWithTheDocumentedGrantCannotForgeADecision(t *testing.T) {
 		pgtest.QueryValue[string](t, worker, `SHOW search_path`)))
 	audittest.MustAppend(t, pgaudit.New(worker), list[1])
 	if err := pgaudit.New(worker).Append(t.Context(), list[2:]); !errors.Is(err, store.ErrMisconfigured) {
-		t.Errorf("a worker appends a decision: got %v, want ErrMisconfigured", err)
+		t.Errorf("appending a decision as a worker: got %v, want ErrMisconfigured", err)
 	}
 	forged := list[2]
 	forged.Caller = "kim"
@@ -94,7 +94,7 @@ func TestWorkerWithTheDocumentedGrantCannotForgeADecision(t *testing.T) {
 
 	audittest.WantEntryOperators(t, table, "kim", "", "unverified: kim")
 	if got, err := table.Decisions(t.Context(), time.Time{}); err != nil || len(got) != 1 {
-		t.Errorf("got the decisions %+v, %v, want only the true one", got, err)
+		t.Errorf("got decisions %+v, %v, want only the genuine one", got, err)
 	}
 }
 
@@ -107,11 +107,11 @@ func TestACorruptRowHidesNoOtherEntry(t *testing.T) {
 		VALUES ($1, $2, $3, '', 'failed', '{"time":"yesterday"}')`, list[1].Time, list[1].ID, list[1].KeyHash)
 	got, err := audit.History(t.Context(), table, audittest.NthOperationKey(1))
 	if err != nil || len(got) != 3 || got[1].Event != audit.EventDropped || got[1].Time.IsZero() {
-		t.Errorf("got the history %+v, %v, want a marker between two entries", got, err)
+		t.Errorf("got history %+v, %v, want an EventDropped marker between the two valid entries", got, err)
 	}
 	got, _, err = table.Outcomes(t.Context(), time.Time{}, 10)
 	if err != nil || slices.ContainsFunc(got, func(e audit.Entry) bool { return e.ID == list[1].ID }) {
-		t.Errorf("got the outcomes %+v, %v, want none for the corrupt row", got, err)
+		t.Errorf("got outcomes %+v, %v, want none for the corrupt row", got, err)
 	}
 }
 
@@ -148,7 +148,7 @@ func TestAppendWaitsForTheStandby(t *testing.T) {
 	stop := pair.ExecRepeatedly(pooltest.CancelSyncWaitsSQL)
 	for try := range 2 { // The second attempt finds the existing entry and writes nothing.
 		if table.Append(t.Context(), entries) == nil {
-			t.Errorf("try %d: got no error without the standby", try+1)
+			t.Errorf("attempt %d: Append succeeded while the standby was disconnected", try+1)
 		}
 	}
 	stop()

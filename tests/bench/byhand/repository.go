@@ -36,7 +36,7 @@ func (r *WatermillKeyRepository) Complete(ctx context.Context, key string, resul
 	owner, _ := r.owners.LoadAndDelete(key)
 	name, ok := owner.(string)
 	if !ok {
-		return fmt.Errorf("%s has no owner here", key)
+		return fmt.Errorf("key %s was not claimed by this process", key)
 	}
 	return r.Table.Complete(ctx, key, name, result)
 }

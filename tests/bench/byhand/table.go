@@ -95,7 +95,7 @@ func (t ClaimTable) PutIfAbsent(ctx context.Context, key string) (bool, error) {
 func (t ClaimTable) Complete(ctx context.Context, key, owner string, result any) error {
 	body, err := json.Marshal(result)
 	if err != nil {
-		return fmt.Errorf("the result of %s: %w", key, err)
+		return fmt.Errorf("encoding the result of %s: %w", key, err)
 	}
 	_, err = t.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
 		TableName: &t.name, Key: map[string]types.AttributeValue{"id": stringAttr(key)},

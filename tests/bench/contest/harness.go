@@ -36,18 +36,18 @@ type Harness struct {
 func StartHarness(ctx context.Context) (*Harness, error) {
 	self, err := os.Executable()
 	if err != nil {
-		return nil, fmt.Errorf("finding this program: %w", err)
+		return nil, fmt.Errorf("locating the current executable: %w", err)
 	}
 	cmd := exec.CommandContext(ctx, self, ServerCommand) //nolint:gosec // re-executes the current binary
 	cmd.Stderr = os.Stderr
 	h := &Harness{}
 	h.folder, err = os.MkdirTemp("", "claimonce-bench")
 	if err != nil {
-		return nil, fmt.Errorf("a place for programs: %w", err)
+		return nil, fmt.Errorf("creating the build directory: %w", err)
 	}
 	h.process, err = subprocess.Start(cmd)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("the server: %w", err), os.RemoveAll(h.folder))
+		return nil, errors.Join(fmt.Errorf("starting the server: %w", err), os.RemoveAll(h.folder))
 	}
 	h.requests = json.NewEncoder(h.process.Stdin)
 	h.responses = json.NewDecoder(h.process.Stdout)
@@ -71,7 +71,7 @@ func BuildProgram(ctx context.Context, folder, file string) error {
 		cmd = exec.CommandContext(ctx, "bash", script, file) //nolint:gosec // a script in this module
 	}
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s cannot be built: %w\n%s", folder, err, out)
+		return fmt.Errorf("building %s: %w\n%s", folder, err, out)
 	}
 	return nil
 }
@@ -93,10 +93,10 @@ func (h *Harness) CallServer(req server.Request) (server.Response, error) {
 		return a, fmt.Errorf("calling the server: %w", err)
 	}
 	if err := h.responses.Decode(&a); err != nil {
-		return a, fmt.Errorf("the server's response: %w", err)
+		return a, fmt.Errorf("reading the server's response: %w", err)
 	}
 	if a.Error != "" {
-		return a, fmt.Errorf("the server: %s", a.Error)
+		return a, fmt.Errorf("server error: %s", a.Error)
 	}
 	return a, nil
 }
@@ -146,7 +146,7 @@ func (h *Harness) RunContender(ctx context.Context, c Contender, p RunPlan) (Run
 	}
 	r.Stats = *a.Stats
 	if r.Stats.Left > 0 || r.Handled < p.Messages || t.Table != "" && r.Stats.Records != p.Messages {
-		return r, fmt.Errorf("%s has not done the work: of %d messages it handled %d, left %d, and wrote %d records",
+		return r, fmt.Errorf("%s did not finish: out of %d messages, it handled %d, left %d, and wrote %d records",
 			c.Name, p.Messages, r.Handled, r.Stats.Left, r.Stats.Records)
 	}
 	return r, nil
@@ -168,7 +168,7 @@ func runProcess(ctx context.Context, program string, t task.Task, stdin io.Reade
 	}
 	_, _ = os.Stderr.Write(problems.Bytes()) // Show errors even if the run succeeded, since they affect timing.
 	if err := json.Unmarshal(out.Bytes(), &r); err != nil {
-		return r, fmt.Errorf("its report: %w", err)
+		return r, fmt.Errorf("decoding the contender's report: %w", err)
 	}
 	return r, nil
 }

@@ -57,13 +57,13 @@ func CountOutcomes(script []Refund, e TrialEndState) (OutcomeCounts, error) {
 	payments := map[string]int{}
 	for _, charge := range e.Statement {
 		if !slices.ContainsFunc(script, func(r Refund) bool { return r.Charge == charge }) {
-			return nil, fmt.Errorf("the provider has paid %q, which nobody asked for", charge)
+			return nil, fmt.Errorf("the provider paid %q, which is not in the script", charge)
 		}
 		payments[charge]++
 	}
 	for _, charge := range e.Queued {
 		if !slices.Contains(e.NeedsAttention, charge) {
-			return nil, fmt.Errorf("%s is still queued, so its outcome is open", charge)
+			return nil, fmt.Errorf("%s is still queued, so its outcome is not final", charge)
 		}
 	}
 	tally := make(OutcomeCounts)

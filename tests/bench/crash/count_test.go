@@ -16,24 +16,24 @@ func TestEachRefundHasOneOutcome(t *testing.T) {
 		evidence crash.TrialEndState
 		want     crash.RefundOutcome
 	}{
-		{"paid and gone", crash.TrialEndState{Statement: once}, crash.PaidOnce},
+		{"paid and deleted", crash.TrialEndState{Statement: once}, crash.PaidOnce},
 		{"two payments", crash.TrialEndState{Statement: twice}, crash.PaidTwice},
 		{"three payments", crash.TrialEndState{Statement: append(twice, "ch_1")}, crash.PaidTwice},
-		{"unpaid and gone", crash.TrialEndState{}, crash.Lost},
-		{"unpaid and listed", crash.TrialEndState{Queued: once, NeedsAttention: once}, crash.NeedsAttention},
+		{"unpaid and deleted", crash.TrialEndState{}, crash.Lost},
+		{"unpaid and needs attention", crash.TrialEndState{Queued: once, NeedsAttention: once}, crash.NeedsAttention},
 		{
-			"paid and listed",
+			"paid and needs attention",
 			crash.TrialEndState{Statement: once, Queued: once, NeedsAttention: once},
 			crash.NeedsAttention,
 		},
 		{
-			"repeated and listed",
+			"paid twice and needs attention",
 			crash.TrialEndState{Statement: twice, Queued: once, NeedsAttention: once},
 			crash.PaidTwice,
 		},
 		{"an unpaid dead letter", crash.TrialEndState{DeadLetters: once}, crash.DeadLetter},
 		{"a paid dead letter", crash.TrialEndState{Statement: once, DeadLetters: once}, crash.DeadLetter},
-		{"a repeated dead letter", crash.TrialEndState{Statement: twice, DeadLetters: once}, crash.PaidTwice},
+		{"a dead letter paid twice", crash.TrialEndState{Statement: twice, DeadLetters: once}, crash.PaidTwice},
 	}
 	for _, c := range cases {
 		got, err := crash.CountOutcomes([]crash.Refund{{Charge: "ch_1", Fault: crash.KilledAfterResponse}}, c.evidence)
@@ -56,8 +56,8 @@ func TestARepeatDoesNotHideALoss(t *testing.T) {
 func TestDoubtfulEvidenceIsNotCounted(t *testing.T) {
 	t.Parallel()
 	for want, evidence := range map[string]crash.TrialEndState{
-		"still queued":     {Queued: []string{"ch_1"}},
-		"nobody asked for": {Statement: []string{"ch_1", "ch_2"}},
+		"still queued":      {Queued: []string{"ch_1"}},
+		"not in the script": {Statement: []string{"ch_1", "ch_2"}},
 	} {
 		got, err := crash.CountOutcomes([]crash.Refund{{Charge: "ch_1"}}, evidence)
 		if err == nil || !strings.Contains(err.Error(), want) {

@@ -55,7 +55,7 @@ func OpenSQS(ctx context.Context, visibility time.Duration) (Queue, error) {
 func (q sqsQueue) Send(ctx context.Context, r task.Refund) error {
 	body, err := json.Marshal(r)
 	if err != nil {
-		return fmt.Errorf("the body: %w", err)
+		return fmt.Errorf("encoding the message body: %w", err)
 	}
 	return q.SendMessage(ctx, r.Charge, string(body))
 }

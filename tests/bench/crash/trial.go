@@ -146,7 +146,7 @@ func (r *trialRun) awaitFinalState(ctx context.Context) (e TrialEndState, err er
 		return len(e.NeedsAttention) == len(e.Queued), err
 	})
 	if err != nil {
-		return e, fmt.Errorf("waiting for the messages %v: %w", e.Queued, err)
+		return e, fmt.Errorf("waiting for messages %v to be processed: %w", e.Queued, err)
 	}
 	if err := r.worker.stop(); err != nil {
 		return e, err

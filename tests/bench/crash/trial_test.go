@@ -96,14 +96,14 @@ func TestKillsHitTheirPoints(t *testing.T) {
 		trial crash.Trial
 		want  crash.OutcomeCounts
 	}{
-		"a late ack repeats what was paid": {
+		"acking after paying duplicates payments": {
 			crash.Trial{Variant: acksLast, Provider: crash.NoKeysNoSearch},
 			crash.OutcomeCounts{
 				crash.PaidOnce:  twoOfEach(crash.NoFault, crash.KilledBeforeCall),
 				crash.PaidTwice: twoOfEach(crash.KilledBeforeResponse, crash.KilledAfterResponse, crash.SentTwice),
 			},
 		},
-		"an early ack loses what was not paid": {
+		"acking before paying loses payments": {
 			crash.Trial{Variant: acksFirst, Provider: crash.NoKeysNoSearch},
 			crash.OutcomeCounts{
 				crash.PaidOnce:  twoOfEach(crash.NoFault, crash.KilledBeforeResponse, crash.KilledAfterResponse),
@@ -111,8 +111,8 @@ func TestKillsHitTheirPoints(t *testing.T) {
 				crash.Lost:      twoOfEach(crash.KilledBeforeCall),
 			},
 		},
-		"a key prevents repeats": {crash.Trial{Variant: acksLast, Provider: crash.HonorsKeys}, allOnce},
-		"a search prevents repeats": {
+		"idempotency keys prevent duplicates": {crash.Trial{Variant: acksLast, Provider: crash.HonorsKeys}, allOnce},
+		"searching before paying prevents duplicates": {
 			crash.Trial{Variant: acksLast, Provider: crash.Searchable, SearchFirst: true}, allOnce,
 		},
 	}

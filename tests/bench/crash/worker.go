@@ -54,5 +54,5 @@ func (w *workerProcess) stop() error {
 
 // unexpectedExitError returns an error with the exit status and log of a worker that exited unexpectedly.
 func (w *workerProcess) unexpectedExitError() error {
-	return fmt.Errorf("a worker ended unexpectedly (error: %v):\n%s", w.Wait(), &w.log)
+	return fmt.Errorf("worker exited unexpectedly (error: %v):\n%s", w.Wait(), &w.log)
 }

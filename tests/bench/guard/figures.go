@@ -30,23 +30,23 @@ func (c CostBaseline) Compare(got CostBaseline) (problems, better []string) {
 		is, ok := got[name]
 		switch want := c[name]; {
 		case !ok:
-			problems = append(problems, name+": was not measured")
+			problems = append(problems, name+": not measured")
 		case is > want*(1+tolerance):
-			problems = append(problems, fmt.Sprintf("%s: %.3f, committed are %.3f", name, is, want))
+			problems = append(problems, fmt.Sprintf("%s: got %.3f, baseline is %.3f", name, is, want))
 		case is < want*(1-tolerance):
-			better = append(better, fmt.Sprintf("%s: only %.3f, committed are %.3f: write the figures anew",
+			better = append(better, fmt.Sprintf("%s: improved to %.3f from %.3f; update the baseline",
 				name, is, want))
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(got)) {
 		if _, ok := c[name]; !ok {
-			problems = append(problems, name+": has no committed figure")
+			problems = append(problems, name+": missing from the baseline")
 		}
 	}
 	return problems, better
 }
 
-const comment = "# What a message costs at the least, by make bench-check; up to 5 % more pass. " +
+const comment = "# Baseline costs per message; make bench-check allows up to 5% more. " +
 	"Rewritten by make bench-check ARGS=-rewrite\n"
 
 // Write saves the baseline to file.
@@ -57,7 +57,7 @@ func (c CostBaseline) Write(file string) error {
 		fmt.Fprintf(&b, "%s: %.3f\n", name, c[name])
 	}
 	if err := os.WriteFile(file, []byte(b.String()), 0o644); err != nil { //nolint:gosec // the baseline is public
-		return fmt.Errorf("writing the figures: %w", err)
+		return fmt.Errorf("writing the baseline: %w", err)
 	}
 	return nil
 }
@@ -66,7 +66,7 @@ func (c CostBaseline) Write(file string) error {
 func ReadBaseline(file string) (CostBaseline, error) {
 	text, err := os.ReadFile(file) //nolint:gosec // the path comes from a command-line flag
 	if err != nil {
-		return nil, fmt.Errorf("the committed figures: %w", err)
+		return nil, fmt.Errorf("reading the baseline: %w", err)
 	}
 	f := CostBaseline{}
 	for line := range strings.Lines(string(text)) {
@@ -75,7 +75,7 @@ func ReadBaseline(file string) (CostBaseline, error) {
 		}
 		i := strings.LastIndex(line, ": ")
 		if i < 0 {
-			return nil, fmt.Errorf("%s: the line %q has no figure", file, line)
+			return nil, fmt.Errorf("%s: line %q has no value", file, line)
 		}
 		figure, err := strconv.ParseFloat(strings.TrimSpace(line[i+2:]), 64)
 		if err != nil {

@@ -140,7 +140,7 @@ func (m costMeter) checkOneEntryPerMessage(ctx context.Context) error {
 	if err := m.admin.QueryRow(ctx, statement, m.messages).Scan(&once); err != nil || once {
 		return err
 	}
-	return errors.New("a message was lost, or booked twice")
+	return errors.New("a message was lost or processed twice")
 }
 
 // A roundTripCounter is a pgx tracer that counts statements and batches.

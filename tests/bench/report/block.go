@@ -29,7 +29,7 @@ func replaceMarkdownBlocks(folder string, blocks map[string]string) error {
 		before, rest, _ := strings.Cut(page, begin)
 		_, after, found := strings.Cut(rest, end)
 		if !found {
-			return fmt.Errorf("%s has no place for the figures; add the lines %q and %q", file, begin, end)
+			return fmt.Errorf("%s has no block for these results; add the lines %q and %q", file, begin, end)
 		}
 		page = before + begin + "\n" + text + "\n" + end + after
 	}

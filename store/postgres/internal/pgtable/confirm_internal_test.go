@@ -13,10 +13,10 @@ func TestCallersShareOnlyALaterSuccessOnTheirServer(t *testing.T) {
 		servers []string // the server used by each caller that arrives during the first round
 		rounds  []error  // the result of each confirmation round
 	}{
-		"the running round is too early": {[]string{"a"}, []error{nil, nil}},
-		"the next round serves all":      {[]string{"a", "a", "a"}, []error{nil, nil}},
-		"a failure serves nobody":        {[]string{"a", "a", "a"}, []error{nil, context.Canceled, nil}},
-		"another server":                 {[]string{"a", "b"}, []error{nil, nil, nil}},
+		"a round in progress is not shared": {[]string{"a"}, []error{nil, nil}},
+		"callers share the next round":      {[]string{"a", "a", "a"}, []error{nil, nil}},
+		"a failed round is not shared":      {[]string{"a", "a", "a"}, []error{nil, context.Canceled, nil}},
+		"each server needs its own round":   {[]string{"a", "b"}, []error{nil, nil, nil}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -34,7 +34,7 @@ func TestCallersShareOnlyALaterSuccessOnTheirServer(t *testing.T) {
 				}
 				for i, result := range c.rounds {
 					if running != 1 {
-						t.Fatalf("round %d: got %d confirmations at once, want 1", i+1, running)
+						t.Fatalf("round %d: got %d concurrent confirmations, want 1", i+1, running)
 					}
 					standby <- result
 					synctest.Wait()

@@ -213,7 +213,7 @@ func TestOnlyAChangeNeedsTheOwner(t *testing.T) {
 	migrate(t, worker, release(1))
 	_, err := release(2).Migrate(t.Context(), worker)
 	if !errors.Is(err, store.ErrMisconfigured) || !strings.Contains(err.Error(), "as the table's owner") {
-		t.Errorf("got %v, want ErrMisconfigured that asks for the owner", err)
+		t.Errorf("got %v, want ErrMisconfigured with advice to migrate as the table's owner", err)
 	}
 }
 
@@ -224,6 +224,6 @@ func TestAdviceForAMissingTableBeginsWithTheSearchPath(t *testing.T) {
 	err := (&pgtable.Table{Pool: pooltest.Pool(t), Name: "notes"}).Check(t.Context(), release(1))
 	before, _, _ := strings.Cut(fmt.Sprint(err), "claimonce table create")
 	if !strings.Contains(before, "search_path") {
-		t.Errorf("got %v, want the search_path named before a new table", err)
+		t.Errorf("got %v, want it to mention search_path before suggesting a new table", err)
 	}
 }

@@ -13,7 +13,7 @@ func TestReadsOfAReadOnlyServerReconnectOnceAMinute(t *testing.T) {
 		resets := 0
 		for range 180 {
 			for !search.acceptsRead(true, search.resetCount(), func() { resets++ }) {
-				t.Log("the read is repeated")
+				t.Log("retrying the read")
 			}
 			time.Sleep(time.Second)
 		}
@@ -29,7 +29,7 @@ func TestConcurrentReadsOfAnOldPrimaryShareAReset(t *testing.T) {
 	began, resets := search.resetCount(), 0
 	for range 3 {
 		if search.acceptsRead(true, began, func() { resets++ }) {
-			t.Error("a read has used a connection from before the reset")
+			t.Error("accepted a read on a connection opened before the reset")
 		}
 	}
 	if resets != 1 {

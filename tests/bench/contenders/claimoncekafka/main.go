@@ -28,7 +28,7 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	}
 	order, ok := orders[t.Variant]
 	if !ok {
-		return fmt.Errorf("the variant %q is none", t.Variant)
+		return fmt.Errorf("unknown variant %q", t.Variant)
 	}
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	topic := kafka.Topic(t.Topic, kafka.Config{

@@ -19,11 +19,11 @@ func main() { task.Main(run) }
 func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	pool, err := pgxpool.New(ctx, t.Database)
 	if err != nil {
-		return fmt.Errorf("the database: %w", err)
+		return fmt.Errorf("opening the database: %w", err)
 	}
 	defer pool.Close()
 	if _, err := pool.Exec(ctx, `CREATE TABLE IF NOT EXISTS inbox (key text PRIMARY KEY)`); err != nil {
-		return fmt.Errorf("the table: %w", err)
+		return fmt.Errorf("creating the inbox table: %w", err)
 	}
 	queue := byhand.OpenQueue(t.AWSConfig(), t.QueueURL)
 	defer queue.Close()

@@ -25,7 +25,7 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 		kgo.AutoCommitMarks(), kgo.BlockRebalanceOnPoll(),
 	)
 	if err != nil {
-		return fmt.Errorf("the client: %w", err)
+		return fmt.Errorf("creating the Kafka client: %w", err)
 	}
 	defer client.Close()
 	handle := newRecordHandler(context.WithoutCancel(ctx), t, meter)
@@ -52,7 +52,7 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 		client.AllowRebalance()
 	}
 	if err := client.CommitMarkedOffsets(context.WithoutCancel(ctx)); err != nil {
-		return fmt.Errorf("the last commit: %w", err)
+		return fmt.Errorf("committing the final offsets: %w", err)
 	}
 	return nil
 }

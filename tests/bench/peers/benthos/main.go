@@ -54,20 +54,20 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 		return service.AutoRetryNacks(&sqsInput{queue: byhand.OpenQueue(cfg, t.QueueURL)}), nil
 	})
 	if err != nil {
-		return fmt.Errorf("the input: %w", err)
+		return fmt.Errorf("registering the input: %w", err)
 	}
 	err = env.RegisterCache("operations", none, func(*service.ParsedConfig, *service.Resources) (service.Cache, error) {
 		return table, nil
 	})
 	if err != nil {
-		return fmt.Errorf("the cache: %w", err)
+		return fmt.Errorf("registering the cache: %w", err)
 	}
 	newHandler := func(*service.ParsedConfig, *service.Resources) (service.Processor, error) {
 		return &handlerProcessor{meter, table}, nil
 	}
 	err = env.RegisterProcessor("refund", none, newHandler)
 	if err != nil {
-		return fmt.Errorf("the handler: %w", err)
+		return fmt.Errorf("registering the handler: %w", err)
 	}
 	keys := tableCache
 	if t.Variant == task.KeysInMemory {
@@ -75,22 +75,22 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	}
 	builder := env.NewStreamBuilder()
 	if err := builder.SetYAML(fmt.Sprintf(config, t.Workers, keys)); err != nil {
-		return fmt.Errorf("the configuration: %w", err)
+		return fmt.Errorf("parsing the configuration: %w", err)
 	}
 	stream, err := builder.Build()
 	if err != nil {
-		return fmt.Errorf("the stream: %w", err)
+		return fmt.Errorf("building the stream: %w", err)
 	}
 	meter.StartMeasuring()
 	ended := make(chan error, 1)
 	go func() { ended <- stream.Run(context.WithoutCancel(ctx)) }()
 	select {
 	case err := <-ended:
-		return fmt.Errorf("the stream ended by itself: %w", err)
+		return fmt.Errorf("the stream stopped unexpectedly: %w", err)
 	case <-ctx.Done():
 	}
 	if err := stream.StopWithin(30 * time.Second); err != nil {
-		return fmt.Errorf("the stop: %w", err)
+		return fmt.Errorf("stopping the stream: %w", err)
 	}
 	return nil
 }

@@ -83,7 +83,7 @@ func (*dynamoDedupeCache) Get(context.Context, string) ([]byte, error) {
 }
 
 func (*dynamoDedupeCache) Set(context.Context, string, []byte, *time.Duration) error {
-	return errors.New("the dedupe processor has no need of Set")
+	return errors.New("unexpected call to Set, which the dedupe processor does not use")
 }
 
 func (*dynamoDedupeCache) Delete(context.Context, string) error { return nil }
@@ -95,7 +95,7 @@ func (c *dynamoDedupeCache) complete(ctx context.Context, key string, result any
 	owner, _ := c.owners.LoadAndDelete(key)
 	name, ok := owner.(string)
 	if !ok {
-		return fmt.Errorf("%s has no owner here", key)
+		return fmt.Errorf("key %s was not claimed by this process", key)
 	}
 	return c.table.Complete(ctx, key, name, result)
 }
@@ -109,7 +109,7 @@ type handlerProcessor struct {
 func (h *handlerProcessor) Process(ctx context.Context, m *service.Message) (service.MessageBatch, error) {
 	body, err := m.AsBytes()
 	if err != nil {
-		return nil, fmt.Errorf("the body: %w", err)
+		return nil, fmt.Errorf("reading the message body: %w", err)
 	}
 	receipt, err := h.meter.HandleBody(body)
 	if err != nil {

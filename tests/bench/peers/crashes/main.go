@@ -83,14 +83,14 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("crashes", flag.ContinueOnError)
-	only := flags.String("only", "", "run only the contenders whose name contains this text, and write no page")
-	out := flags.String("out", "", "folder of benchmarks.md; default: the tables are only printed")
+	only := flags.String("only", "", "run only contenders whose name contains this text; disables -out")
+	out := flags.String("out", "", "update benchmarks.md in this directory; default: only print the tables")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
 	chosen := slices.DeleteFunc(contenders(), func(c contender) bool { return !strings.Contains(c.name, *only) })
 	if len(chosen) == 0 {
-		return fmt.Errorf("no contender is called %q", *only)
+		return fmt.Errorf("no contender matches %q", *only)
 	}
 	folder, err := os.MkdirTemp("", "claimonce-crashes")
 	if err != nil {

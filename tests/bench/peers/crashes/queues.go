@@ -52,12 +52,12 @@ func (d sqsWithDatabase) Task() task.Task {
 func newDatabase(ctx context.Context, postgres string) (string, error) {
 	conn, err := pgx.Connect(ctx, postgres)
 	if err != nil {
-		return "", fmt.Errorf("a new database: %w", err)
+		return "", fmt.Errorf("creating a database: %w", err)
 	}
 	defer func() { _ = conn.Close(ctx) }()
 	name := "trial_" + strings.ToLower(rand.Text())
 	if _, err := conn.Exec(ctx, "CREATE DATABASE "+name); err != nil {
-		return "", fmt.Errorf("a new database: %w", err)
+		return "", fmt.Errorf("creating a database: %w", err)
 	}
 	return postgres + "&dbname=" + name, nil
 }
@@ -83,7 +83,7 @@ func riverQueueOpener(maxAttempts int) queueOpener {
 		client, err := setUpRiver(ctx, pool, maxAttempts)
 		if err != nil {
 			pool.Close()
-			return nil, fmt.Errorf("setting River up: %w", err)
+			return nil, fmt.Errorf("setting up River: %w", err)
 		}
 		return riverQueue{database, pool, client}, nil
 	}

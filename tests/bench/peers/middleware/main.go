@@ -59,7 +59,7 @@ func main() {
 		{name: "the client hangs up", first: slowHandler(lease / 2), retry: payment, hangUp: true},
 		{name: "the handler outlasts its lease", first: slowHandler(6 * lease), retry: payment, overlap: true},
 		{name: "the retry reorders its JSON", first: slowHandler(0), retry: `{"card":"visa","cents":4200}`},
-		{name: "the retry has another amount", first: slowHandler(0), retry: `{"cents":1,"card":"visa"}`},
+		{name: "the retry has a different amount", first: slowHandler(0), retry: `{"cents":1,"card":"visa"}`},
 	} {
 		row := "| " + s.name + " |"
 		for _, serve := range []serveFunc{serveUnprotected, serveWithFiber, serveWithClaimonce} {

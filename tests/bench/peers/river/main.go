@@ -29,7 +29,7 @@ func main() { task.Main(run) }
 func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	pool, err := pgxpool.New(ctx, t.Database)
 	if err != nil {
-		return fmt.Errorf("the database: %w", err)
+		return fmt.Errorf("opening the database: %w", err)
 	}
 	defer pool.Close()
 	workers := river.NewWorkers()
@@ -42,12 +42,12 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 		Logger:               slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
 	if err != nil {
-		return fmt.Errorf("the client: %w", err)
+		return fmt.Errorf("creating the River client: %w", err)
 	}
 	meter.StartMeasuring()
 	running := context.WithoutCancel(ctx) // Otherwise canceling ctx would also cancel running jobs.
 	if err := client.Start(running); err != nil {
-		return fmt.Errorf("the start: %w", err)
+		return fmt.Errorf("starting the River client: %w", err)
 	}
 	<-ctx.Done()
 	return client.Stop(running)

@@ -21,7 +21,7 @@ func main() { task.Main(run) }
 func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
 	if err != nil {
-		return fmt.Errorf("the router: %w", err)
+		return fmt.Errorf("creating the router: %w", err)
 	}
 	cfg := t.AWSConfig()
 	repo := &byhand.WatermillKeyRepository{
@@ -50,7 +50,7 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 		}
 	}()
 	if err := router.Run(context.WithoutCancel(ctx)); err != nil {
-		return fmt.Errorf("the router: %w", err)
+		return fmt.Errorf("running the router: %w", err)
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ func newSubscriber(cfg aws.Config, workers int) *sqsSubscriber {
 // Subscribe implements [message.Subscriber].
 func (s *sqsSubscriber) Subscribe(ctx context.Context, queueURL string) (<-chan *message.Message, error) {
 	if s.stop != nil {
-		return nil, errors.New("subscribed already")
+		return nil, errors.New("already subscribed")
 	}
 	ctx, s.stop = context.WithCancel(ctx)
 	out := make(chan *message.Message)

@@ -95,7 +95,7 @@ func TestWatermillHandlerPaysOnce(t *testing.T) {
 			return func(m *message.Message) ([]*message.Message, error) {
 				deliveries++
 				if deliveries > 3 { // Break the redelivery loop, which would keep the fake clock from advancing.
-					t.Error("a message was nacked, and came back at once")
+					t.Error("a message was nacked and redelivered immediately")
 					return nil, nil
 				}
 				return next(m)

@@ -23,7 +23,7 @@ func main() { task.Main(run) }
 func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
 	if err != nil {
-		return fmt.Errorf("the router: %w", err)
+		return fmt.Errorf("creating the router: %w", err)
 	}
 	settings := kafka.DefaultSaramaSubscriberConfig()
 	settings.Consumer.Offsets.Initial = sarama.OffsetOldest
@@ -32,11 +32,11 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 		OverwriteSaramaConfig: settings, ConsumerGroup: t.Topic,
 	}, watermill.NopLogger{})
 	if err != nil {
-		return fmt.Errorf("the subscriber: %w", err)
+		return fmt.Errorf("creating the subscriber: %w", err)
 	}
 	seen, err := middleware.NewMapExpiringKeyRepository(time.Hour)
 	if err != nil {
-		return fmt.Errorf("the repository: %w", err)
+		return fmt.Errorf("creating the key repository: %w", err)
 	}
 	repo := &byhand.WatermillKeyRepository{Completes: t.Variant == task.HandWrittenCompletion}
 	if t.Table != "" {
@@ -65,7 +65,7 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 		}
 	}()
 	if err := router.Run(context.WithoutCancel(ctx)); err != nil {
-		return fmt.Errorf("the router: %w", err)
+		return fmt.Errorf("running the router: %w", err)
 	}
 	return nil
 }
