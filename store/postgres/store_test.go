@@ -374,8 +374,8 @@ func TestRefundWithLabelsTakesLessThan1500BytesOfAPage(t *testing.T) {
 	}
 }
 
-// PostgreSQL resets its statistics counters after a crash, restore or failover, which is also when operators are likely
-// to run a comparison that needs the table size.
+// PostgreSQL resets its statistics counters after a crash, restore or failover. That is also when operators are likely
+// to run a comparison, which uses Size to show its progress.
 func TestSizeSurvivesAResetOfTheCounters(t *testing.T) {
 	t.Parallel()
 	b := newBank(t)

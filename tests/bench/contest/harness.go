@@ -54,7 +54,7 @@ func StartHarness(ctx context.Context) (*Harness, error) {
 	return h, nil
 }
 
-// Close ends the server and deletes the built programs.
+// Close stops the server and deletes the compiled programs.
 func (h *Harness) Close() error {
 	return errors.Join(h.process.Stdin.Close(), h.process.Wait(), os.RemoveAll(h.folder))
 }
