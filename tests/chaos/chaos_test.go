@@ -24,7 +24,7 @@ func TestVerdictWaitsForAnUnknownOutcomeInAnyShard(t *testing.T) {
 			client := dedupetest.NewClient(t, s.store, dedupe.AtMostOnce(), cfg)
 			_, err := dedupetest.Do(t.Context(), client, dedupe.Key{Operation: "refund", ID: id}, []byte(`{}`), timeOut)
 			if s.isAttentionIndexEmpty(t.Context()) {
-				t.Errorf("key %s: nothing needs attention after %v", id, err)
+				t.Errorf("key %s: attention index is empty after error %v, want one record", id, err)
 			}
 		})
 	}

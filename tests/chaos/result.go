@@ -68,7 +68,7 @@ func (r runResult) checkGuarantees() error {
 // of the bugs that were injected to test it.
 func (r runResult) statementErr() error {
 	if b := r.Statement; b.Differences > 0 || b.Noticed < b.Faults {
-		return fmt.Errorf("the statement has %d differences that nobody planted, and shows %d of %d planted faults; "+
+		return fmt.Errorf("the statement has %d unexpected differences and revealed %d of %d planted faults; "+
 			"seed %d", b.Differences, b.Noticed, b.Faults, r.Seed)
 	}
 	return nil

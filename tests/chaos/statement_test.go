@@ -33,12 +33,12 @@ func TestTheBooksDecideTheVerdict(t *testing.T) {
 				t.Errorf("got %+v and %v, want %+v", got, err, c.want)
 			}
 			if err := (runResult{Statement: got}).checkGuarantees(); (err == nil) != c.passes {
-				t.Errorf("%+v: got the verdict %v", got, err)
+				t.Errorf("%+v: unexpected result from checkGuarantees: %v", got, err)
 			}
 		})
 	}
 	if err := (runResult{Statement: StatementCheck{Faults: 5, Noticed: 4}}).checkGuarantees(); err == nil {
-		t.Error("an overlooked fault passes")
+		t.Error("checkGuarantees succeeded even though an injected bug went undetected")
 	}
 }
 

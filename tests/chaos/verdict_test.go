@@ -44,10 +44,10 @@ func TestJudgeFindsEachKindOfFault(t *testing.T) {
 		t.Errorf("got %+v, want %+v; %q", got, want, wrong)
 	}
 	if err := (runResult{Verdict: got}).checkGuarantees(); err == nil {
-		t.Error("it passes")
+		t.Error("checkGuarantees succeeded despite violations")
 	}
 	if err := (runResult{Verdict: Verdict{Operations: 1, Effects: 1}}).checkGuarantees(); err != nil {
-		t.Errorf("all was as promised: %v", err)
+		t.Errorf("checkGuarantees failed for a run without violations: %v", err)
 	}
 }
 
@@ -59,7 +59,7 @@ func TestJudgeCountsEachStep(t *testing.T) {
 		end   finalRecordState
 		want  Verdict
 	}{
-		"each once": {expectedOperation{}, effectCounts{1, 1, 0}, completed, Verdict{}},
+		"each step runs once": {expectedOperation{}, effectCounts{1, 1, 0}, completed, Verdict{}},
 		"two holds": {
 			expectedOperation{}, effectCounts{2, 1, 0}, completed, Verdict{Double: 1, DoubleHolds: 1},
 		},
@@ -109,8 +109,8 @@ func TestJudgeFindsAMessageThatTookTheWrongRoute(t *testing.T) {
 		journal []fakebank.Receipt
 		want    map[string]faults
 	}{
-		"each on its route": {[]fakebank.Receipt{receipt("refund/k", "1"), receipt("charge/k", "2")}, nil},
-		"taken for a duplicate": {
+		"routed correctly": {[]fakebank.Receipt{receipt("refund/k", "1"), receipt("charge/k", "2")}, nil},
+		"mistaken for a duplicate": {
 			[]fakebank.Receipt{receipt("refund/k", "1")}, map[string]faults{routeCharge: {lost: 1}},
 		},
 		"run by a third handler": {
@@ -132,7 +132,7 @@ func TestJudgeFindsAMessageThatTookTheWrongRoute(t *testing.T) {
 		}
 		whole, _ := all.computeVerdict()
 		if err := (runResult{Verdict: whole}).checkGuarantees(); (err == nil) != (c.want == nil) {
-			t.Errorf("%s: got the verdict %v", name, err)
+			t.Errorf("%s: unexpected result from checkGuarantees: %v", name, err)
 		}
 	}
 }

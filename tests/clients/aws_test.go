@@ -102,9 +102,9 @@ func TestAWSCredentialsFromSTS(t *testing.T) {
 		want     store.State
 		payments int32
 	}{
-		"on its own host":                       {"sts.test", false, completed, 1},
-		"on the same host, as in an emulator":   {"sqs.test", false, unknown, 0},
-		"on the same host, but with a ReadOnly": {"sqs.test", true, completed, 1},
+		"separate host":                    {"sts.test", false, completed, 1},
+		"same host, as in an emulator":     {"sqs.test", false, unknown, 0},
+		"same host with provider.ReadOnly": {"sqs.test", true, completed, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -143,8 +143,8 @@ func TestTwoRequestsToSTSNeedReadOnlyCredentials(t *testing.T) {
 		want     store.State
 		payments int32
 	}{
-		"no remedy":   {func(cfg aws.Config) aws.Config { return cfg }, unknown, 0},
-		"the wrapper": {withReadOnlyCredentials, completed, 1},
+		"plain credentials":     {func(cfg aws.Config) aws.Config { return cfg }, unknown, 0},
+		"read-only credentials": {withReadOnlyCredentials, completed, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -146,9 +146,9 @@ func TestOnlyAConnectServersRejectionCanDecline(t *testing.T) {
 		kind, body string
 		want       store.State
 	}{
-		"a broken message":       {connect.WithGRPC(), 200, "application/grpc+proto", "\x00\x00\x00\x00\x01r", unknown},
-		"a body of another type": {connect.WithProtoJSON(), 200, "application/json", "17", unknown},
-		"the server's rejection": {
+		"malformed message": {connect.WithGRPC(), 200, "application/grpc+proto", "\x00\x00\x00\x00\x01r", unknown},
+		"wrong body type":   {connect.WithProtoJSON(), 200, "application/json", "17", unknown},
+		"rejected by the server": {
 			connect.WithProtoJSON(), 400, "application/json", `{"code": "invalid_argument"}`, store.StateFailed,
 		},
 	} {

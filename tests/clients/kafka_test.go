@@ -131,7 +131,7 @@ func TestKafkaLoopsCommitOnlyFinishedRecords(t *testing.T) {
 				err := run(ctx, brokers, m)
 				stop()
 				if !slices.Equal(m.handled, c.want) {
-					t.Fatalf("got the records %q and %v, want %q", m.handled, err, c.want)
+					t.Fatalf("handled records %q (error: %v), want %q", m.handled, err, c.want)
 				}
 			}
 			wantDeadLetter(t, brokers, "poison")
@@ -165,6 +165,6 @@ func wantDeadLetter(t *testing.T, brokers []string, value string) {
 	reader := kafka.NewReader(kafka.ReaderConfig{Brokers: brokers, Topic: "emails.dead", MaxWait: time.Second})
 	r, err := reader.FetchMessage(ctx)
 	if err = errors.Join(err, reader.Close()); err != nil || string(r.Value) != value || len(r.Headers) != 1 {
-		t.Errorf("got the dead letter %q with %q, and %v; want %q with a reason", r.Value, r.Headers, err, value)
+		t.Errorf("got dead letter %q, headers %q, error %v; want %q with a reason", r.Value, r.Headers, err, value)
 	}
 }

@@ -42,7 +42,7 @@ func newKafkaBackend(ctx context.Context, req Request) (*kafkaBackend, error) {
 		var err error
 		b.own, err = kfake.NewCluster(kfake.NumBrokers(1))
 		if err != nil {
-			return nil, fmt.Errorf("the broker: %w", err)
+			return nil, fmt.Errorf("starting the broker: %w", err)
 		}
 		b.addrs = b.own.ListenAddrs()
 	}
@@ -62,7 +62,7 @@ func (b *kafkaBackend) fillTopic(ctx context.Context, req Request) error {
 	var err error
 	b.client, err = kgo.NewClient(kgo.SeedBrokers(b.addrs...), kgo.DefaultProduceTopic(b.topic))
 	if err != nil {
-		return fmt.Errorf("the client: %w", err)
+		return fmt.Errorf("creating the Kafka client: %w", err)
 	}
 	retention := "604800000" // a week
 	made, err := kadm.NewClient(b.client).CreateTopics(ctx, partitions, -1,
@@ -71,7 +71,7 @@ func (b *kafkaBackend) fillTopic(ctx context.Context, req Request) error {
 		err = made.Error()
 	}
 	if err != nil {
-		return fmt.Errorf("the topics: %w", err)
+		return fmt.Errorf("creating topics: %w", err)
 	}
 	first := kgo.FirstErrPromise{}
 	for i := range req.Messages {
@@ -99,7 +99,7 @@ func (b *kafkaBackend) Task() task.Task {
 func (b *kafkaBackend) backlog(ctx context.Context) (int, error) {
 	offsets, err := kadm.NewClient(b.client).FetchOffsets(ctx, b.topic)
 	if err != nil {
-		return 0, fmt.Errorf("the committed offsets: %w", err)
+		return 0, fmt.Errorf("fetching committed offsets: %w", err)
 	}
 	n := b.records
 	offsets.Each(func(req kadm.OffsetResponse) { n -= int(max(0, req.At)) })

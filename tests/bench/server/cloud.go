@@ -90,13 +90,13 @@ const defaultVisibility = 30 * time.Second
 func (b *AWSBackend) createQueues(ctx context.Context, visibility time.Duration) error {
 	dead, err := b.client.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: aws.String(deadLetterQueue)})
 	if err != nil {
-		return fmt.Errorf("the dead-letter queue: %w", err)
+		return fmt.Errorf("creating the dead-letter queue: %w", err)
 	}
 	arn, err := b.client.GetQueueAttributes(ctx, &sqs.GetQueueAttributesInput{
 		QueueUrl: dead.QueueUrl, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameQueueArn},
 	})
 	if err != nil {
-		return fmt.Errorf("the ARN of the dead-letter queue: %w", err)
+		return fmt.Errorf("getting the dead-letter queue's ARN: %w", err)
 	}
 	policy := fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"100"}`, arn.Attributes["QueueArn"])
 	attributes := map[string]string{
@@ -105,7 +105,7 @@ func (b *AWSBackend) createQueues(ctx context.Context, visibility time.Duration)
 	}
 	made, err := b.client.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: aws.String(queue), Attributes: attributes})
 	if err != nil {
-		return fmt.Errorf("the queue: %w", err)
+		return fmt.Errorf("creating the queue: %w", err)
 	}
 	b.url = aws.ToString(made.QueueUrl)
 	return nil
@@ -152,7 +152,7 @@ func sendMessages(ctx context.Context, client *sqs.Client, url string, messages 
 			return fmt.Errorf("sending: %w", err)
 		}
 		if len(out.Failed) > 0 {
-			return fmt.Errorf("sending: %d failed", len(out.Failed))
+			return fmt.Errorf("failed to send %d messages", len(out.Failed))
 		}
 	}
 	return nil

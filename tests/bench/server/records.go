@@ -43,7 +43,7 @@ func (b *AWSBackend) prefillTable(ctx context.Context, client *dynamodb.Client, 
 			return fmt.Errorf("filling the table: %w", err)
 		}
 		if len(out.UnprocessedItems) > 0 {
-			return fmt.Errorf("filling the table: %d left", len(out.UnprocessedItems))
+			return fmt.Errorf("filling the table: %d items were not processed", len(out.UnprocessedItems))
 		}
 	}
 	return nil

@@ -78,7 +78,7 @@ func ServeControlRequests(ctx context.Context, r io.Reader, w io.Writer) error {
 		if err := requests.Decode(&req); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
-			return fmt.Errorf("a request: %w", err)
+			return fmt.Errorf("decoding request: %w", err)
 		}
 		if !req.Stats && now != nil {
 			now.Close()
@@ -98,7 +98,7 @@ func ServeControlRequests(ctx context.Context, r io.Reader, w io.Writer) error {
 			a.Error = err.Error()
 		}
 		if err := responses.Encode(a); err != nil {
-			return fmt.Errorf("a response: %w", err)
+			return fmt.Errorf("encoding response: %w", err)
 		}
 	}
 }
@@ -124,5 +124,5 @@ func newBackend(ctx context.Context, req Request) (backend, error) {
 	case "Kafka with DynamoDB":
 		return newKafkaDynamoBackend(ctx, req)
 	}
-	return nil, fmt.Errorf("the transport %q is unknown", req.Transport)
+	return nil, fmt.Errorf("unknown transport %q", req.Transport)
 }

@@ -68,9 +68,9 @@ func (m generatedMessage) expectsEffect() bool { return m.key != "" && m.request
 func handleLoadRequest(op *dedupe.Operation, r Request) (string, error) {
 	switch {
 	case r.Do == doDecline:
-		return "", dedupe.Permanent(fmt.Errorf("request %d is declined", r.Number))
+		return "", dedupe.Permanent(fmt.Errorf("request %d was declined", r.Number))
 	case r.Do == doUnavailable && op.Attempt() == 1:
-		return "", dedupe.NotCommitted(fmt.Errorf("request %d comes too early", r.Number))
+		return "", dedupe.NotCommitted(fmt.Errorf("request %d: provider unavailable", r.Number))
 	case r.Do == doLarge:
 		return strings.Repeat("large ", 1000), nil
 	}
@@ -90,7 +90,7 @@ type loadSender struct {
 func newSender(queue, topic task.Task) (*loadSender, error) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(topic.Brokers...), kgo.DefaultProduceTopic(topic.Topic))
 	if err != nil {
-		return nil, fmt.Errorf("the topic's client: %w", err)
+		return nil, fmt.Errorf("creating the Kafka client: %w", err)
 	}
 	return &loadSender{queue: sqs.NewFromConfig(queue.AWSConfig()), url: queue.QueueURL, topic: client}, nil
 }

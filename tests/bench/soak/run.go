@@ -81,7 +81,7 @@ func (r *Result) run(ctx context.Context, queue, topic *contest.Harness) error {
 		return err
 	}
 	if r.Sum != s.want {
-		return fmt.Errorf("%d operations took effect, and %d should have, once each (check sums %x and %x)",
+		return fmt.Errorf("%d operations took effect, want %d, each exactly once (checksum %x, want %x)",
 			r.Sum.Effects, s.want.Effects, r.Sum.Check, s.want.Check)
 	}
 	return nil
@@ -111,7 +111,7 @@ func awaitEmptyBacklog(ctx context.Context, queue, topic *contest.Harness, s *lo
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return fmt.Errorf("%d messages and %d records are left %v after the last was sent",
+			return fmt.Errorf("%d SQS messages and %d Kafka records are still unprocessed %v after the load ended",
 				q.Stats.Left, records, drainTimeout)
 		}
 	}
@@ -131,17 +131,17 @@ type workerOutput struct {
 func startWorker(ctx context.Context, w workerArgs, died func()) (*workerProcess, error) {
 	self, err := os.Executable()
 	if err != nil {
-		return nil, fmt.Errorf("finding this program: %w", err)
+		return nil, fmt.Errorf("locating the executable: %w", err)
 	}
 	arg, err := json.Marshal(w)
 	if err != nil {
-		return nil, fmt.Errorf("the task: %w", err)
+		return nil, fmt.Errorf("encoding worker arguments: %w", err)
 	}
 	cmd := exec.CommandContext(ctx, self, WorkerCommand, string(arg)) //nolint:gosec // re-executes this binary
 	cmd.Stderr = os.Stderr
 	process, err := subprocess.Start(cmd)
 	if err != nil {
-		return nil, fmt.Errorf("the worker: %w", err)
+		return nil, fmt.Errorf("starting the worker: %w", err)
 	}
 	run := &workerProcess{process: process, done: make(chan workerOutput, 1)}
 	go func() {
@@ -158,7 +158,7 @@ func readWorkerOutput(r io.Reader) workerOutput {
 		if err := lines.Decode(&l); errors.Is(err, io.EOF) {
 			return o
 		} else if err != nil {
-			o.err = fmt.Errorf("the worker's samples: %w", err)
+			o.err = fmt.Errorf("reading worker output: %w", err)
 			return o
 		}
 		if l.Sample != nil {
@@ -175,7 +175,7 @@ func (w *workerProcess) stop() (workerOutput, error) {
 	_ = w.process.Stdin.Close()
 	o := <-w.done
 	if err := w.process.Wait(); err != nil {
-		return o, fmt.Errorf("the worker: %w", err)
+		return o, fmt.Errorf("worker failed: %w", err)
 	}
 	return o, o.err
 }

@@ -35,12 +35,12 @@ func (r Result) Metrics() []ResourceMetric {
 
 // ErrGrows indicates that the run found a probable leak.
 var ErrGrows = errors.New(
-	"what the worker needs grows with the messages it has seen; a longer run tells a leak from a late rise")
+	"the worker's resource usage grows with the messages handled; run longer to tell a leak from a slow warm-up")
 
 // CheckGrowth returns [ErrGrows] if any metric grew. It also returns an error if there are too few samples to tell.
 func (r Result) CheckGrowth() error {
 	if len(r.Samples) < 2*blocks {
-		return errors.New("the run was too short to tell anything")
+		return errors.New("the run was too short to detect a trend")
 	}
 	for _, m := range r.Metrics() {
 		if m.Trend.Grows {

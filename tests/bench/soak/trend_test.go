@@ -26,18 +26,18 @@ func measure(seed uint64, shape func(part float64) float64) []float64 {
 func TestALeakIsSeen(t *testing.T) {
 	t.Parallel()
 	for name, shape := range map[string]func(float64) float64{
-		"steadily":           func(part float64) float64 { return 10 * part },
-		"by jumps":           func(part float64) float64 { return 2 * math.Floor(6*part) },
-		"behind great noise": func(part float64) float64 { return 12*part + 5*math.Sin(200*part) },
-		"slower and slower":  func(part float64) float64 { return 12 * math.Sqrt(part) },
-		"late":               func(part float64) float64 { return 30 * max(0, part-0.5) },
-		"under bursts of garbage": func(part float64) float64 {
+		"steady growth":           func(part float64) float64 { return 10 * part },
+		"stepwise growth":         func(part float64) float64 { return 2 * math.Floor(6*part) },
+		"growth with heavy noise": func(part float64) float64 { return 12*part + 5*math.Sin(200*part) },
+		"slowing growth":          func(part float64) float64 { return 12 * math.Sqrt(part) },
+		"late growth":             func(part float64) float64 { return 30 * max(0, part-0.5) },
+		"growth with spikes": func(part float64) float64 {
 			return 10*part + 50*math.Floor(1.1*math.Mod(20*part, 1))
 		},
 	} {
 		for seed := range uint64(100) {
 			if trend := soak.TrendOf(measure(seed, shape), 5); !trend.Grows {
-				t.Errorf("%s, seed %d: a leak passes as flat: %+v", name, seed, trend)
+				t.Errorf("%s, seed %d: leak not detected: %+v", name, seed, trend)
 			}
 		}
 	}
@@ -46,16 +46,16 @@ func TestALeakIsSeen(t *testing.T) {
 func TestWhatIsFlatPasses(t *testing.T) {
 	t.Parallel()
 	for name, shape := range map[string]func(float64) float64{
-		"only noise":       func(float64) float64 { return 0 },
-		"after warming up": func(part float64) float64 { return 40 * min(1, 6*part) },
-		"up and down":      func(part float64) float64 { return 20 * math.Sin(40*part) },
-		"falling":          func(part float64) float64 { return -10 * part },
-		"one burst":        func(part float64) float64 { return 100 * math.Floor(1.02*math.Mod(part+0.1, 1)) },
-		"by what is let":   func(part float64) float64 { return 3 * part },
+		"only noise":         func(float64) float64 { return 0 },
+		"flat after warm-up": func(part float64) float64 { return 40 * min(1, 6*part) },
+		"oscillating":        func(part float64) float64 { return 20 * math.Sin(40*part) },
+		"falling":            func(part float64) float64 { return -10 * part },
+		"one burst":          func(part float64) float64 { return 100 * math.Floor(1.02*math.Mod(part+0.1, 1)) },
+		"within tolerance":   func(part float64) float64 { return 3 * part },
 	} {
 		for seed := range uint64(100) {
 			if trend := soak.TrendOf(measure(seed, shape), 5); trend.Grows {
-				t.Errorf("%s, seed %d: taken for a leak: %+v", name, seed, trend)
+				t.Errorf("%s, seed %d: falsely reported as a leak: %+v", name, seed, trend)
 			}
 		}
 	}
@@ -88,9 +88,9 @@ func TestVerdict(t *testing.T) {
 		t.Errorf("got %v for a flat run", err)
 	}
 	if err := run(100, 1).CheckGrowth(); !errors.Is(err, soak.ErrGrows) {
-		t.Errorf("got %v for a goroutine left over each second", err)
+		t.Errorf("got %v for a run that leaks one goroutine per second, want ErrGrows", err)
 	}
 	if err := run(10, 0).CheckGrowth(); err == nil {
-		t.Error("ten samples prove that nothing grows")
+		t.Error("CheckGrowth accepted a run with only ten samples, want an error")
 	}
 }

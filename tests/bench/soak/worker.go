@@ -43,7 +43,7 @@ type outputLine struct {
 func RunWorker(ctx context.Context, arg string, in io.Reader, out io.Writer) error {
 	var w workerArgs
 	if err := json.Unmarshal([]byte(arg), &w); err != nil {
-		return fmt.Errorf("the task: %w", err)
+		return fmt.Errorf("decoding worker arguments: %w", err)
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -130,7 +130,7 @@ func (c *effectCounter) runInStep(ctx context.Context, op *dedupe.Operation, r R
 
 // inconclusiveLookup is never called, because the soak test never interrupts a step.
 func inconclusiveLookup(context.Context, reconcile.Query) (id string, found bool, err error) {
-	return "", false, errors.New("the soak does not track effects by key")
+	return "", false, errors.New("the soak test does not track effects by key")
 }
 
 func (c *effectCounter) run(op *dedupe.Operation, r Request) (string, error) {
@@ -171,7 +171,7 @@ func printSamples(ctx context.Context, every time.Duration, l *effectCounter, li
 		s.After = time.Since(start)
 		s.Handled = l.checksum().Effects
 		if err := lines.Encode(outputLine{Sample: &s}); err != nil {
-			return fmt.Errorf("a sample: %w", err)
+			return fmt.Errorf("writing sample: %w", err)
 		}
 	}
 }
@@ -190,13 +190,13 @@ func takeSample() (ResourceSample, error) {
 func residentMemory() (uint64, error) {
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {
-		return 0, fmt.Errorf("the soak runs on Linux only: %w", err)
+		return 0, fmt.Errorf("the soak test requires Linux: %w", err)
 	}
 	_, rest, _ := strings.Cut(string(status), "VmRSS:")
 	number, _, _ := strings.Cut(strings.TrimSpace(rest), " ")
 	kib, err := strconv.ParseUint(number, 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("the resident memory in /proc/self/status: %w", err)
+		return 0, fmt.Errorf("parsing VmRSS in /proc/self/status: %w", err)
 	}
 	return kib << 10, nil
 }

@@ -42,11 +42,11 @@ func Main(run func(context.Context, Task, *RunMeter) error) {
 
 func measureContender(run func(context.Context, Task, *RunMeter) error) error {
 	if len(os.Args) != 2 {
-		return errors.New("this program is started by the comparison: make bench-compare")
+		return errors.New("this program must be started by the benchmark driver; run make bench-compare")
 	}
 	var t Task
 	if err := json.Unmarshal([]byte(os.Args[1]), &t); err != nil {
-		return fmt.Errorf("the task: %w", err)
+		return fmt.Errorf("decoding the task: %w", err)
 	}
 	timed, cancel := context.WithTimeout(context.Background(), runTimeout)
 	defer cancel()
@@ -63,7 +63,7 @@ func measureContender(run func(context.Context, Task, *RunMeter) error) error {
 		var err error
 		m.profile, err = os.Create(t.Profile)
 		if err != nil {
-			return fmt.Errorf("the profile: %w", err)
+			return fmt.Errorf("creating the CPU profile: %w", err)
 		}
 	}
 	if err := run(ctx, t, m); err != nil {
@@ -72,7 +72,7 @@ func measureContender(run func(context.Context, Task, *RunMeter) error) error {
 	if m.profile != nil {
 		pprof.StopCPUProfile()
 		if err := m.profile.Close(); err != nil {
-			return fmt.Errorf("the profile: %w", err)
+			return fmt.Errorf("closing the CPU profile: %w", err)
 		}
 	}
 	if timed.Err() != nil {
@@ -95,7 +95,7 @@ func (m *RunMeter) StartMeasuring() {
 // using the charge ID as the idempotency key. Otherwise it only counts the message.
 func (m *RunMeter) Handle(r Refund) (Receipt, error) {
 	if r.Charge == "" {
-		return Receipt{}, errors.New("a refund of nothing")
+		return Receipt{}, errors.New("refund has no charge ID")
 	}
 	if m.task.Provider != "" {
 		id, err := m.task.Payer().Pay(context.Background(), r.Charge, r)
@@ -165,13 +165,13 @@ func ProcessCPUTime() time.Duration {
 func peakMemory() (uint64, error) {
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {
-		return 0, fmt.Errorf("the comparison runs on Linux only: %w", err)
+		return 0, fmt.Errorf("the benchmark requires Linux: %w", err)
 	}
 	_, rest, _ := strings.Cut(string(status), "VmHWM:")
 	number, _, _ := strings.Cut(strings.TrimSpace(rest), " ")
 	kib, err := strconv.ParseUint(number, 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("the peak in /proc/self/status: %w", err)
+		return 0, fmt.Errorf("parsing VmHWM in /proc/self/status: %w", err)
 	}
 	return kib << 10, nil
 }

@@ -76,11 +76,11 @@ func (p RefundPayer) reportKillPoint(checkpoint string, r Refund) error {
 	address := p.url + CheckpointPath + "?" + query.Encode()
 	req, err := http.NewRequestWithContext(context.Background(), http.MethodPost, address, nil)
 	if err != nil {
-		return fmt.Errorf("the checkpoint %s: %w", checkpoint, err)
+		return fmt.Errorf("reporting checkpoint %s: %w", checkpoint, err)
 	}
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return fmt.Errorf("the checkpoint %s: %w", checkpoint, err)
+		return fmt.Errorf("reporting checkpoint %s: %w", checkpoint, err)
 	}
 	return resp.Body.Close()
 }

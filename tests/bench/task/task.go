@@ -44,7 +44,7 @@ type Task struct {
 func (t Task) Command(ctx context.Context, program string) (*exec.Cmd, error) {
 	arg, err := json.Marshal(t)
 	if err != nil {
-		return nil, fmt.Errorf("the task: %w", err)
+		return nil, fmt.Errorf("encoding the task: %w", err)
 	}
 	cmd := exec.CommandContext(ctx, program, string(arg)) //nolint:gosec // the benchmark built this program itself
 	cmd.Env = append(os.Environ(), EnvStartedAt+"="+strconv.FormatInt(time.Now().UnixNano(), 10))
@@ -107,7 +107,7 @@ type Receipt struct {
 func DecodeRefund(body []byte) (Refund, error) {
 	var r Refund
 	if err := json.Unmarshal(body, &r); err != nil {
-		return r, fmt.Errorf("the body is no refund: %w", err)
+		return r, fmt.Errorf("decoding the refund: %w", err)
 	}
 	return r, nil
 }

@@ -60,7 +60,7 @@ func (b *bank) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 		for _, before := range b.runs[id] {
 			if !b.killed[before] {
 				b.wrong = append(b.wrong,
-					fmt.Sprintf("%s runs in process %s, and was run by %s, which lives or ended in order",
+					fmt.Sprintf("%s ran again in process %s, although process %s ran it earlier and was not killed",
 						id, process, before))
 			}
 		}
@@ -68,7 +68,7 @@ func (b *bank) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if known, ok := b.paid[id]; ok && known != key {
-		b.wrong = append(b.wrong, id+" is paid a second time, under another key")
+		b.wrong = append(b.wrong, id+" was paid a second time with a different key")
 	}
 	b.paid[id] = key
 }
@@ -113,7 +113,7 @@ func newChaosTest(t *testing.T, protocol string) *chaosTest {
 	switch {
 	case brokers != "":
 	case os.Getenv("CI") == "true":
-		t.Fatal("CLAIMONCE_KAFKA_BROKERS is not set, and CI may not skip")
+		t.Fatal("CLAIMONCE_KAFKA_BROKERS must be set in CI")
 	default:
 		t.Skip("CLAIMONCE_KAFKA_BROKERS is not set: see tests/tools/kafka/README.md")
 	}
@@ -256,7 +256,7 @@ func (ct *chaosTest) drain() {
 			break
 		}
 		if time.Now().After(end) {
-			ct.t.Fatalf("a lag of %d is left three minutes after the chaos run", lag)
+			ct.t.Fatalf("consumer lag is still %d three minutes after the chaos run", lag)
 		}
 	}
 	ct.bank.mu.Lock()
@@ -271,7 +271,7 @@ func (ct *chaosTest) drain() {
 	if len(ct.bank.paid) != ct.sent {
 		ct.t.Errorf("%d operations were paid, want %d", len(ct.bank.paid), ct.sent)
 	}
-	ct.t.Logf("%d operations, %d processes killed, %d runs again after their process was killed",
+	ct.t.Logf("%d operations, %d processes killed, %d reruns after a kill",
 		ct.sent, len(ct.bank.killed), again)
 }
 

@@ -21,17 +21,17 @@ func TestTable(t *testing.T) {
 		twice := r.kind == fakebank.IgnoresKeys && (r.recovery == atLeastOnce || r.fault == tooLate)
 		want := map[bool]int{true: 0, false: 1}[r.declines]
 		if (r.effect != want || r.holds != r.steps/2) && !twice {
-			t.Errorf("%v: %d holds and %d effects", r, r.holds, r.effect)
+			t.Errorf("%v: row expects %d holds and %d effects, which violates the guarantees", r, r.holds, r.effect)
 		}
 	}
 	for _, p := range killpoint.All() {
 		if !points[p] {
-			t.Errorf("no row kills at %v", p)
+			t.Errorf("no row covers kill point %v", p)
 		}
 	}
 	for _, f := range []fault{timeout, late, tooLate} {
 		if !faults[f] {
-			t.Errorf("no row has the fault %v", f)
+			t.Errorf("no row covers fault %v", f)
 		}
 	}
 }

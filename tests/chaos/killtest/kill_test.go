@@ -92,7 +92,7 @@ func (h *harness) awaitOutcome(ctx context.Context, t *testing.T) store.Record {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			t.Fatalf("no outcome yet: the record is %v, %q, listed %v; %v",
+			t.Fatalf("timed out waiting for an outcome (state %v, reason %q, attention %v): %v",
 				rec.State, rec.Reason, rec.Attention.Reasons, context.Cause(ctx))
 		}
 	}
@@ -118,7 +118,7 @@ func (h *harness) arrived(ctx context.Context, t *testing.T) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			t.Fatalf("requests stay on their way: %v", context.Cause(ctx))
+			t.Fatalf("timed out waiting for delayed provider requests: %v", context.Cause(ctx))
 		}
 	}
 }
@@ -163,28 +163,28 @@ func (h *harness) compare(ctx context.Context, t *testing.T, rec store.Record) {
 	t.Helper()
 	check := func(what string, got, want int) {
 		if got != want {
-			t.Errorf("%s: %d, want %d", what, got, want)
+			t.Errorf("%s: got %d, want %d", what, got, want)
 		}
 	}
 	if end := endOf(rec); end != h.row.end {
-		t.Errorf("it ended %s, want %s", end, h.row.end)
+		t.Errorf("got outcome %s, want %s", end, h.row.end)
 	}
 	if listed := rec.Attention.Reasons != 0; listed != (h.row.end == undecided || h.row.end == partial) {
-		t.Errorf("the record is on the operators' list: %v", listed)
+		t.Errorf("record needs attention = %v, want the opposite", listed)
 	}
 	if dead := !h.empty(ctx, t, h.queue+"-dlq"); dead != (h.row.end != completed) {
-		t.Errorf("there is a dead letter: %v", dead)
+		t.Errorf("message dead-lettered = %v, want the opposite", dead)
 	}
 	holds, payments := h.effects(ctx, t)
 	check("holds", len(holds), h.row.holds)
 	check("effects", len(payments), h.row.effect)
-	check("resolutions of an operator", h.resolutions, h.row.resolutions)
+	check("operator resolutions", h.resolutions, h.row.resolutions)
 	check("attempts", h.resetAttempts+rec.Retry.Attempt, h.row.runs)
 	check("voided generations", rec.Downstream.VoidGeneration, h.row.voids)
 	sent, different := h.sent(ctx, t)
 	check("messages", sent, h.row.sent)
 	if different > 1 {
-		t.Errorf("the messages have %d different keys, so that whoever gets them takes them for more than one",
+		t.Errorf("the outbox messages have %d distinct keys, want 1 so that consumers can deduplicate them",
 			different)
 	}
 	if h.row.end == completed {
@@ -221,6 +221,6 @@ func (h *harness) wantResult(ctx context.Context, t *testing.T, rec store.Record
 		t.Fatal(err)
 	}
 	if !slices.ContainsFunc(ids, func(id string) bool { return strings.Contains(string(res.Body), id) }) {
-		t.Errorf("got the result %s, want one of %q in it", res.Body, ids)
+		t.Errorf("got result %s, want it to contain one of %q", res.Body, ids)
 	}
 }

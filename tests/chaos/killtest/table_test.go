@@ -13,19 +13,19 @@ import (
 // These constants describe how a later delivery, a reconciler or an operator recovers the operation.
 const (
 	runsFirst   = "The next delivery runs normally"
-	takenOver   = "The next delivery takes over after the lease"
-	againPaid   = "The step reruns after the lease, and **takes effect twice**"
-	againKnown  = "The step reruns after the lease. The provider recognizes the key"
+	takenOver   = "The next delivery takes over after the lease expires"
+	againPaid   = "The step reruns after the lease expires and takes effect twice"
+	againKnown  = "The step reruns after the lease expires. The provider recognizes the key"
 	notTogether = "Nothing was committed, so the next delivery takes over"
 	lookupNo    = "The reconciler does not find the step, so it reruns"
-	lookupYes   = "The reconciler finds the step, and the next delivery goes on after it"
+	lookupYes   = "The reconciler finds the step, and the next delivery resumes after it"
 	lookupCall  = "The reconciler finds the payment, and completes the operation"
 	noLookup    = "The reconciler lets the step rerun. The provider recognizes the key"
 	operatorNo  = "An operator finds no effect, so the handler reruns"
-	operatorYes = "An operator finds the step, and the next delivery goes on after it"
+	operatorYes = "An operator finds the step, and the next delivery resumes after it"
 	tooOld      = "The key is too old for a blind retry. "
 	voidedNo    = "The reconciler voids the unused key. The step reruns with a new one"
-	voidedYes   = "The reconciler voids the key, and finds the step. The next delivery goes on after it"
+	voidedYes   = "The reconciler voids the key, and finds the step. The next delivery resumes after it"
 	replayed    = "The next delivery replays the result"
 	sendsFirst  = "The next delivery sends the message and replays the result"
 	sendsAgain  = "The next delivery resends the message with the same id"
@@ -33,11 +33,11 @@ const (
 	failedYes   = "The next delivery is dead-lettered with the stored cause"
 	declinedNo  = "The reconciler voids the key. The provider declines the rerun"
 	doubtful    = "An earlier request may still pay, so the declined rerun goes to an operator"
-	tooLateOnce = "The reconciler asks too early, and the step reruns. The provider recognizes the late request"
-	tooLatePaid = "The reconciler asks too early, and the step reruns. Both requests pay: " +
+	tooLateOnce = "The lookup runs too early, and the step reruns. The provider recognizes the late request"
+	tooLatePaid = "The lookup runs too early, and the step reruns. Both requests pay: " +
 		"raise the maximum latency"
 	tooLateVoid    = "The reconciler voids the key, and the step reruns. The provider rejects the late request"
-	lookupTwice    = "Another reconciler asks after the lease, with the same result"
+	lookupTwice    = "Another reconciler repeats the lookup after the lease expires, with the same result"
 	resolutionKept = "The next delivery finds the resolution in the record"
 )
 

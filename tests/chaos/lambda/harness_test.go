@@ -161,7 +161,7 @@ func (h *harness) until(what string, done func() bool) {
 	began := time.Now()
 	for !done() {
 		if time.Since(began) > 3*time.Minute {
-			h.Fatalf("waited in vain for %s; the bank has paid %q", what, h.bank.paid())
+			h.Fatalf("timed out waiting for %s; payments so far: %q", what, h.bank.paid())
 		}
 		backoff.Sleep(h.Context(), 500*time.Millisecond)
 	}
@@ -302,7 +302,7 @@ func (h *harness) startEmulator() emulator {
 		h.until("the emulator to listen", func() bool { return listens(address) })
 		// By default the emulator listens on all interfaces, which on Linux includes 127.0.0.2.
 		if listens(strings.Replace(address, "127.0.0.1", "127.0.0.2", 1)) {
-			h.Fatalf("the emulator listens beyond %s", address)
+			h.Fatalf("the emulator is listening on addresses other than %s", address)
 		}
 	}
 	return e

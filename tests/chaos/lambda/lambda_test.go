@@ -42,7 +42,7 @@ func TestAScheduleCompletesARefundWhoseMessageIsGone(t *testing.T) {
 		return h.state(killedAfterPaying) == store.StateCompleted
 	})
 	if got := h.bank.paid(); len(got) != 1 {
-		t.Errorf("got the payments %q, want one", got)
+		t.Errorf("got payments %q, want one", got)
 	}
 }
 
@@ -82,11 +82,11 @@ func (h *harness) wantPaid(want []string) {
 		got, want = slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))
 	}
 	if !slices.Equal(got, want) {
-		h.Fatalf("got the payments %q, want %q", got, want)
+		h.Fatalf("got payments %q, want %q", got, want)
 	}
 	for _, order := range want {
 		if got := h.state(order); got != store.StateCompleted {
-			h.Fatalf("%s: got a %s record without a message, want a completed one", order, got)
+			h.Fatalf("%s: record is %s after the queue drained, want completed", order, got)
 		}
 	}
 }

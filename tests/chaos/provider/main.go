@@ -34,11 +34,11 @@ func main() {
 func serve(ctx context.Context) error {
 	kind := flag.String("kind", string(fakebank.VoidsKeys),
 		"how the provider treats idempotency keys: plain, honors, forgets or voids")
-	addr := flag.String("addr", "127.0.0.1:0", "address to listen on; port 0 is any free one")
+	addr := flag.String("addr", "127.0.0.1:0", "address to listen on; port 0 picks a free port")
 	file := flag.String("journal", "", "file that records the payments (default: in memory)")
 	memory := flag.Duration("memory", 24*time.Hour, "how long a key is remembered with -kind forgets")
 	hold := flag.Duration("hold", fakebank.DefaultHold,
-		"delay of late requests and responses; exceed the client's timeout")
+		"how long to delay late requests and responses; must exceed the client's timeout")
 	flag.Parse()
 	host, _, err := net.SplitHostPort(*addr)
 	if ip := net.ParseIP(host); err != nil || ip == nil || !ip.IsLoopback() {

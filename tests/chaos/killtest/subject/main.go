@@ -37,9 +37,9 @@ func run(ctx context.Context, args []string, stdout, _ io.Writer) error {
 	var p payoutHandlers
 	fs := flag.NewFlagSet("subject", flag.ContinueOnError)
 	operation := fs.String("operation", "subject",
-		"subject only pays, pay does so as a Call, refund also writes a row, ledger only writes")
-	queue := fs.String("queue", "", "URL of the queue of requests")
-	table := fs.String("table", "", "table of the records")
+		"handler to run: subject (pays), pay (pays as a Call), refund (pays and writes a row) or ledger (only writes)")
+	queue := fs.String("queue", "", "URL of the request queue")
+	table := fs.String("table", "", "name of the records table")
 	provider := fs.String("provider", "", "URL of the payment provider")
 	fs.StringVar(&p.appTable, "own", "", "the application's own table")
 	fs.StringVar(&p.replies, "replies", "", "URL of the queue for outbox messages")
