@@ -126,7 +126,7 @@ func TestAWSCredentialsFromSTS(t *testing.T) {
 	}
 }
 
-// withReadOnlyCredentials marks credential requests as read-only, as the documentation recommends.
+// withReadOnlyCredentials marks credential requests as read-only so that a step does not mistake them for retries.
 func withReadOnlyCredentials(cfg aws.Config) aws.Config {
 	cached := cfg.Credentials
 	cfg.Credentials = aws.CredentialsProviderFunc(func(ctx context.Context) (aws.Credentials, error) {
