@@ -11,7 +11,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// An incident hits processes, where a trouble hits a scope. A mix has either one incident, or troubles.
+// An incident is a failure that affects whole processes rather than a single scope. A run has either one incident or
+// per-scope failures.
 type incident string
 
 const (
@@ -19,9 +20,9 @@ const (
 	unhealthyWorker incident = "an unhealthy worker"
 	// Under AtMostOnce, the transfers of some or all processes time out.
 	unknownOutcomes incident = "unknown outcomes"
-	// The bank is down, but only some of its errors say so.
+	// The bank is down, but only some of its errors are marked as unavailable.
 	mixedErrors incident = "outages and other errors"
-	// The bank is down, and none of its errors says so. They are 60 % 503s, 20 % resets and 20 % timeouts.
+	// The bank is down, and no error is marked as unavailable: 60% are 503s, 20% resets and 20% timeouts.
 	plainErrors incident = "503s, resets and timeouts"
 )
 
@@ -30,12 +31,13 @@ const (
 	bankTimeout = 30 * time.Second
 )
 
-// delay is what the fault adds to a call to the bank.
+// delay returns the latency that the fault adds to each bank call.
 func (f workerFault) delay() time.Duration {
 	return map[workerFault]time.Duration{noProvider: 5 * time.Second, slowCalls: 10 * time.Second}[f]
 }
 
-// withIncident keeps the broker, the settings and the backlogs of a plan, and replaces what goes wrong.
+// withIncident returns a plan that has a random incident in place of p's per-scope failures. It keeps the broker and
+// the backlogs.
 func (p plan) withIncident(c chances) plan {
 	p.incident = pick(c,
 		unhealthyWorker, unhealthyWorker, unhealthyWorker, unknownOutcomes, mixedErrors, plainErrors, plainErrors)
@@ -61,7 +63,7 @@ func (p plan) withIncident(c chances) plan {
 	return p
 }
 
-// sendBacklogs sends all at once, or else one payout a second.
+// sendBacklogs sends each scope's backlog in one burst or, if m.steady is set, half of it at one payout per second.
 func (m *mix) sendBacklogs() {
 	for _, c := range m.scopes {
 		if !m.steady {
@@ -75,10 +77,11 @@ func (m *mix) sendBacklogs() {
 	}
 }
 
-// meetUnhealthyWorker breaks the first process. In the end an operator replaces it, or its fault goes away.
+// meetUnhealthyWorker injects a fault into the first process and checks that the others take over. Afterward, either
+// the process is replaced or the fault clears.
 func (m *mix) meetUnhealthyWorker() {
 	p := m.fleet[0]
-	if m.lead > 0 { // The fault meets running handlers.
+	if m.lead > 0 { // Make the fault strike while handlers are running.
 		m.send(m.scopes[0], 3*groupSize, 0)
 		<-time.After(m.lead)
 	}
@@ -103,7 +106,7 @@ func (m *mix) breakProcess(p *member) {
 		held = slices.Collect(maps.Values(p.held))
 	})
 	if m.fault.hitsStore() {
-		<-time.After(writeTakes / 2) // A write that the store has just accepted lands first.
+		<-time.After(writeTakes / 2) // Let any write that the store has just accepted finish first.
 		for _, o := range held {
 			m.noteIfCutOff(o)
 		}
@@ -170,7 +173,8 @@ func (m *mix) bankFails(p *member, o *mixPayout, attempt int, key string) (takes
 	return 0, true
 }
 
-// awaitFailure waits for an error of the bank. If a stop comes first, the attempt does not count.
+// awaitFailure simulates a bank call that fails after the given delay. If a shutdown interrupts the call, the attempt
+// does not count.
 func (m *mix) awaitFailure(ctx context.Context, o *mixPayout, takes time.Duration) error {
 	select {
 	case <-time.After(takes):
@@ -188,7 +192,7 @@ func (m *mix) faultOf(p *member) (f workerFault) {
 	return f
 }
 
-// memberStore is the mix's store as one process reaches it.
+// memberStore is one process's view of the shared store, with that process's faults applied.
 type memberStore struct {
 	*mix
 

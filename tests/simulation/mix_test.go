@@ -22,12 +22,11 @@ const (
 	groupSize       = 3
 )
 
-// A mix is one run of a plan: workers, their broker, and a store and a bank that are unavailable for some of
-// their payouts.
-// It sees the workers only from outside, at the source, the store and the bank.
+// A mix is the fixture for one run of a plan. It consists of workers, their broker, and a store and a bank that are
+// unavailable for some payouts. It observes the workers only through their calls to the source, the store and the bank.
 type mix struct {
 	plan
-	chances // for the goroutine of the test
+	chances // random source for use by the test goroutine only
 
 	t       *testing.T
 	s       *simulation
@@ -37,16 +36,16 @@ type mix struct {
 
 	mu                             sync.Mutex
 	scopes                         []*scope
-	fine                           *scope // It never has trouble. It sends nothing if there are no tenants.
+	fine                           *scope // the scope that is always healthy; unused if there are no tenants
 	payouts                        map[string]*mixPayout
-	groups                         map[string][]*mixPayout // the unpaid ones, in order
+	groups                         map[string][]*mixPayout // each group's unpaid payouts, in order
 	healthy, troubled, storeIsDown bool
 	writes                         *bucket // nil if the store is not throttled
-	canceledReceives               int     // by a stop, or by a worker whose store is down
+	canceledReceives               int     // receives canceled by a shutdown or because the store was down
 	complained                     map[string]bool
 }
 
-// A scope is a tenant, its trouble and what has happened to it.
+// A scope holds one tenant's planned failures and tracks its progress.
 type scope struct {
 	trouble
 
@@ -54,48 +53,49 @@ type scope struct {
 	luck        chances
 	limit       bucket
 	sent        int
-	unpaid, bad int // unpaid leaves out the bad ones
+	unpaid, bad int // payout counts; unpaid excludes the bad payouts, which can never succeed
 
-	unavailable, passed bool // passed: A payout has succeeded since the first unavailable error.
-	requeued            bool // A worker has requeued one of its messages.
-	// Between the end of the trouble and resumedAt, all its good payouts were in the broker.
+	unavailable, passed bool // passed is set when a payout succeeds after the first unavailable error.
+	requeued            bool // A worker has requeued one of the scope's messages.
+	// inQueue is true if, at some point between the end of the outage and resumedAt, no worker held any of the scope's
+	// good payouts.
 	inQueue   bool
-	resumedAt time.Time // the first transfer that was accepted after the trouble
+	resumedAt time.Time // when the bank first accepted a transfer after the outage
 
-	leases []store.Lease // of its attempts that were cut off
+	leases []store.Lease // leases left behind by interrupted attempts
 }
 
 // A ticket is the body of a message.
 type ticket struct{ Key, Group, Tenant string }
 
-// A mixPayout is what has happened to one ticket.
+// A mixPayout tracks the history of one payout message.
 type mixPayout struct {
 	ticket
 
 	scope     *scope
-	bad, paid bool // A bad one is always unavailable.
-	cutOff    int  // its attempts that a stop or a fault has ended before the store took their outcome
-	holders   int  // its deliveries that no worker has settled yet
-	offloaded int  // its deliveries that a busy worker may have passed on
+	bad, paid bool // A bad payout always fails as unavailable.
+	cutOff    int  // attempts interrupted by a shutdown or a fault before their outcome was stored
+	holders   int  // deliveries that no worker has settled yet
+	offloaded int  // deliveries that a busy worker may have offloaded
 
-	unknown     bool   // Only an operator can end it.
-	calls       int    // to the bank
-	failures    int    // its errors other than "unavailable"
-	interrupted int    // those of them whose context had ended
+	unknown     bool   // The outcome is unknown, and only an operator can resolve it.
+	calls       int    // number of bank calls
+	failures    int    // number of errors other than "unavailable"
+	interrupted int    // number of failures during which the context was canceled
 	paidUnder   string // the key of a payment whose response was an error
 
 	receives   int
 	deadLetter bool
 
 	sentAt, receivedAt time.Time
-	failedAt           time.Time // when the last of its failures began
-	excusedAt          time.Time // when a limit of F7 last let it stay
+	failedAt           time.Time // when the most recent failing call began
+	excusedAt          time.Time // when an exception to F7 last allowed a worker to keep the message
 
-	firstUnavailable, lastUnavailable time.Time // by the bank
-	notBefore                         time.Time // after a Retry-After
+	firstUnavailable, lastUnavailable time.Time // when the bank first and last returned "unavailable"
+	notBefore                         time.Time // the earliest retry that Retry-After allows
 }
 
-// A member is one life of a worker process. The mix's lock guards its maps.
+// A member is one worker process, from startup to shutdown. Its maps are guarded by mix.mu.
 type member struct {
 	consumer *consumer.Consumer
 	stop     func()
@@ -106,7 +106,7 @@ type member struct {
 
 	stopping     bool
 	fault        workerFault
-	timesOut     bool // Each of its transfers leaves an unknown outcome.
+	timesOut     bool // Every transfer by this process times out with an unknown outcome.
 	unknown      int
 	firstUnknown time.Time
 }
@@ -147,7 +147,7 @@ func (m *mix) must(err error) {
 	}
 }
 
-// complainLocked reports each kind of fault once, since it tends to repeat with every message.
+// complainLocked reports each kind of violation only once, since it tends to repeat with every message.
 func (m *mix) complainLocked(format string, args ...any) {
 	m.t.Helper()
 	if !m.complained[format] {
@@ -187,7 +187,7 @@ func (m *mix) start() *member {
 	p.stop = func() {
 		m.locked(func() {
 			p.stopping = true
-			m.canceledReceives++ // A poll may be under way, even if no Receive is.
+			m.canceledReceives++ // A poll may be in flight even if no Receive call is.
 		})
 		cancel()
 		running.Wait()
@@ -206,7 +206,8 @@ func (m *mix) restart(i int) {
 	<-time.After(rebalance)
 }
 
-// noteIfCutOff is for a payout whose process can no longer write to the store.
+// noteIfCutOff records an interrupted attempt if o is still in progress. Call it when the payout's process can no
+// longer write to the store.
 func (m *mix) noteIfCutOff(o *mixPayout) {
 	record := m.record(o)
 	if record.State != store.StateInProgress {
@@ -214,7 +215,7 @@ func (m *mix) noteIfCutOff(o *mixPayout) {
 	}
 	m.locked(func() {
 		o.cutOff++
-		o.scope.requeued = true // A source that closes requeues the messages that its worker has not settled.
+		o.scope.requeued = true // Closing a source requeues its unsettled messages.
 		o.scope.leases = append(o.scope.leases, record.Lease)
 	})
 }
@@ -223,10 +224,11 @@ func (m *mix) stopAll() {
 	for _, p := range m.fleet {
 		p.stop()
 	}
-	<-time.After(time.Minute) // for the last timers
+	<-time.After(time.Minute) // Let the remaining timers fire.
 }
 
-// send sends n payouts of a scope, of which so many percent are bad. Good and bad ones share no group.
+// send sends n payouts for scope c, of which roughly the given percentage are bad (always unavailable). Good and bad
+// payouts never share a group.
 func (m *mix) send(c *scope, n, percent int) {
 	var tickets []ticket
 	m.locked(func() {
@@ -240,7 +242,7 @@ func (m *mix) send(c *scope, n, percent int) {
 				c.unpaid++
 			}
 			o.ticket = ticket{fmt.Sprint(prefix, c.sent), fmt.Sprint(prefix, c.sent/groupSize), c.name}
-			if m.incident == unknownOutcomes { // An unknown outcome would stop the rest of its group.
+			if m.incident == unknownOutcomes { // An unknown outcome would block the rest of its group.
 				o.Group = o.Key
 			}
 			c.sent++
@@ -282,7 +284,8 @@ func (m *mix) badInAll() (n int) {
 	return n
 }
 
-// payOut usually has two steps, so that an outage of the bank leaves it partially completed.
+// payOut is the workers' handler. Unless oneStep is set, it has two steps, so that a bank outage leaves the payout
+// partially completed.
 func (m *mix) payOut(ctx context.Context, op *dedupe.Operation, p *member, o *mixPayout) (string, error) {
 	if !m.oneStep {
 		_, err := dedupe.Step(ctx, op, "reserve", func(context.Context, string) (string, error) {
@@ -342,7 +345,7 @@ func (m *mix) bankUnavailable(p *member, o *mixPayout) bool {
 	return true
 }
 
-// isUnavailableLocked gives the response of the scope's trouble to one call.
+// isUnavailableLocked decides whether one call for o fails as unavailable, based on its scope's planned failures.
 func (m *mix) isUnavailableLocked(o *mixPayout) bool {
 	c := o.scope
 	isUnavailable := o.bad
@@ -364,8 +367,8 @@ func (m *mix) pay(p *member, o *mixPayout) {
 		}
 		return
 	}
-	m.noteDeadLettersOfLastPollsLocked() // Those no longer hold up their groups.
-	// A handler can outlive the stop that has dead-lettered its message.
+	m.noteDeadLettersOfLastPollsLocked() // Dead-lettered messages no longer block their groups.
+	// A handler may still be running after a shutdown has dead-lettered its message.
 	if !o.deadLetter {
 		m.checkOrderLocked(o)
 		m.stopWaitingForLocked(o)
@@ -376,7 +379,7 @@ func (m *mix) pay(p *member, o *mixPayout) {
 	delete(p.partial, o)
 }
 
-// stopWaitingForLocked is for a payout that is paid, or is a dead letter. Its group can go on.
+// stopWaitingForLocked removes a paid or dead-lettered payout from the pending ones, so that its group can proceed.
 func (m *mix) stopWaitingForLocked(o *mixPayout) {
 	if !o.bad {
 		o.scope.unpaid--
@@ -419,7 +422,7 @@ func (m *mix) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	return m.records.Load(ctx, key)
 }
 
-// A bucket allows rate calls a second, and saves up to most.
+// A bucket is a token bucket that allows rate calls per second and accumulates up to burst tokens.
 type bucket struct {
 	rate, burst, tokens float64
 	at                  time.Time
@@ -435,5 +438,5 @@ func (b *bucket) take() bool {
 	return true
 }
 
-// add fills the bucket up to most. It takes nothing away from one that holds more.
+// add adds tokens, up to the burst limit. A bucket that is already above the limit is left unchanged.
 func (b *bucket) add(tokens float64) { b.tokens = max(b.tokens, min(b.tokens+tokens, b.burst)) }

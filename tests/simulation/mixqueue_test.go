@@ -26,8 +26,9 @@ const (
 	rebalance = 10 * time.Second
 )
 
-// visibility is long, because extensions would take most of the test's time. But it decides how long a failed message
-// waits before its last deliveries, so a mix with ordinary errors has the default of SQS.
+// visibility returns the queue's visibility timeout. It is normally long, because extending it would otherwise dominate
+// the test's running time. Plans with ordinary bank errors use the SQS default instead, because the timeout determines
+// how long a failed message waits before its final deliveries.
 func (p plan) visibility() time.Duration {
 	if p.hasFailingBank() {
 		return 30 * time.Second
@@ -35,17 +36,18 @@ func (p plan) visibility() time.Duration {
 	return time.Hour
 }
 
-// ballast makes a message heavy after its receive. All messages share it, so it costs no memory and no CPU.
+// ballast is attached to received messages to make them count as large. All messages share the same bytes, so it costs
+// no extra memory or CPU.
 var ballast = queue.Attribute{Name: "Ballast", Value: make([]byte, heavySize), Binary: true}
 
-// A mixBroker is the queue or the topic of a mix.
+// A mixBroker is the SQS queue or Kafka topic used in a TestFlow run.
 type mixBroker struct {
 	source      func() queue.Source
 	send        func([]ticket) error
 	deadLetters func() []mixDeadLetter
 }
 
-// A mixDeadLetter has its payout's key, and the attributes that the worker has added.
+// A mixDeadLetter holds a dead letter's payout key and the attributes that the worker added.
 type mixDeadLetter struct{ key, reason, identity string }
 
 func newMixDeadLetter(attributes map[string]string) mixDeadLetter {
@@ -65,7 +67,7 @@ func (m *mix) attributes(t ticket) map[string]string {
 }
 
 func (t ticket) body() []byte {
-	b, _ := json.Marshal(t) //nolint:errchkjson // It has only strings.
+	b, _ := json.Marshal(t) //nolint:errchkjson // A struct of strings always marshals.
 	return b
 }
 
@@ -82,7 +84,7 @@ func (m *mix) openQueue() (b mixBroker) {
 	})
 	m.must(err)
 	cfg := m.s.aws(m.s.server.Client())
-	cfg.Credentials = aws.AnonymousCredentials{} // Signing would only cost time.
+	cfg.Credentials = aws.AnonymousCredentials{} // Signing requests would only slow the test down.
 	client := sqs.NewFromConfig(cfg)
 	b.source = func() queue.Source {
 		source, err := adapter.New(client, url, adapter.Config{})
@@ -170,7 +172,7 @@ func (m *mix) kafkaRecords(tickets []ticket) (all []*kgo.Record) {
 	return all
 }
 
-// watched is a source that tells the mix what its process holds.
+// watched wraps a source to track which messages its process holds.
 type watched struct {
 	queue.Source
 
@@ -225,9 +227,9 @@ func (w watched) Settle(ctx context.Context, message *queue.Message, d queue.Set
 	return w.Source.Settle(ctx, message, d)
 }
 
-// noteReturnLocked notes which limits of F2 and F4 apply after an unpaid payout went back to the broker.
+// noteReturnLocked records which exceptions to F2 and F4 apply after an unpaid payout is returned to the broker.
 func (m *mix) noteReturnLocked(o *mixPayout) {
-	// A busy worker passes a message on within seconds, or after a minute of being parked.
+	// A busy worker offloads a message either within seconds or after it has been parked for a minute.
 	held := time.Since(o.receivedAt)
 	if o.lastUnavailable.Before(o.receivedAt) && (held < holdTime(1)/2 || held >= time.Minute) {
 		o.offloaded++

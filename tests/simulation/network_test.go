@@ -16,7 +16,7 @@ import (
 
 var errReset = errors.New("connection reset")
 
-// A link is how a process reaches the services of AWS, or its provider.
+// A link is the fault-injecting HTTP transport between a process and AWS or the provider.
 type link struct {
 	p    *process
 	base http.RoundTripper
@@ -25,7 +25,7 @@ type link struct {
 // Do implements aws.HTTPClient.
 func (l link) Do(r *http.Request) (*http.Response, error) { return l.RoundTrip(r) }
 
-// RoundTrip implements [http.RoundTripper]: one call, and what goes wrong with it.
+// RoundTrip implements [http.RoundTripper]. It forwards the request, possibly injecting a fault.
 func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 	body, err := read(r)
 	if err != nil {
@@ -52,19 +52,19 @@ func read(r *http.Request) ([]byte, error) {
 	return body, errors.Join(err, r.Body.Close())
 }
 
-// troubles of a call, in hundredths of those that are hit.
+// These cumulative percentages determine which fault is injected into a call that was selected for one.
 const (
 	requestLost  = 15
 	responseLost = requestLost + 25
 	unavailable  = responseLost + 15
-	doneAndSaid  = unavailable + 10 // it was done, and an error is returned
+	doneAndSaid  = unavailable + 10 // the request takes effect, but the caller gets an error
 	throttled    = doneAndSaid + 10
 	landsLate    = throttled + 5 // the caller gives up, and the request arrives later
 	slowThere    = landsLate + 10
 )
 
-// latest is how long a request can be on its way after its caller gave up. The provider's, with what is left of
-// onItsWay, is below providerTimeout.
+// latest returns how long a request can stay in flight after its caller gives up. For provider calls, the limit keeps
+// the total of this delay and onItsWay below providerTimeout.
 func latest(call string) time.Duration {
 	if strings.Contains(call, "/") {
 		return providerTimeout - onItsWay - clientTimeout
@@ -72,7 +72,7 @@ func latest(call string) time.Duration {
 	return 2 * time.Minute
 }
 
-// chanceFor returns how many calls in a hundred meet trouble.
+// chanceFor returns the probability, in percent, that a fault is injected into the call.
 func (s *simulation) chanceFor(call string) int {
 	if s.row.badDeletes && strings.HasPrefix(call, "DeleteMessage") {
 		return 100
@@ -110,7 +110,7 @@ func (l link) troubled(ctx context.Context, r *http.Request, body []byte) (*http
 		l.p.note(l.p.name, key, "%s gets lost, and arrives after %v", call, d)
 		l.p.all.Go(func() {
 			<-time.After(d)
-			//nolint:bodyclose // nobody reads it, and it is in memory
+			//nolint:bodyclose // The body is in memory and is never read.
 			_, _ = l.forward(context.WithoutCancel(ctx), r, body)
 		})
 		return nil, errReset
@@ -138,10 +138,11 @@ func (l link) forward(ctx context.Context, r *http.Request, body []byte) (*http.
 	return res, err
 }
 
-// keyed finds the operation that a call is about.
+// keyed matches an operation key in a request.
 var keyed = regexp.MustCompile(`op-[0-9]+`)
 
-// what names a call, and what it is about: an operation if it names one, else whoever makes it.
+// what returns the name and the subject of a call. The subject is the operation key in the body, or the caller if there
+// is none.
 func what(r *http.Request, body []byte, caller string) (call, subject string) {
 	_, call, _ = strings.Cut(r.Header.Get("X-Amz-Target"), ".")
 	if call == "" {
@@ -162,7 +163,8 @@ func errorResponse(r *http.Request, status int, code string) *http.Response {
 	}
 }
 
-// A wire is how a process reaches a broker: its connections are those of a process that can die and stand still.
+// A wire dials the Kafka broker on behalf of a process. Its connections close when the process crashes and stall while
+// it is paused.
 type wire struct {
 	p    *process
 	base func(ctx context.Context, network, host string) (net.Conn, error)
@@ -170,8 +172,8 @@ type wire struct {
 
 func (w wire) dial(ctx context.Context, network, host string) (net.Conn, error) {
 	if err := w.p.awake(); err != nil {
-		// Not at once: the client would try again without a pause until its topics are asked for again, which takes
-		// time, and fake time moves only while everybody waits.
+		// Delay the error, because the client would otherwise redial in a tight loop until its next metadata refresh.
+		// That refresh would never come, since fake time advances only when all goroutines are blocked.
 		select {
 		case <-time.After(time.Second):
 		case <-ctx.Done():
@@ -193,7 +195,7 @@ type connection struct {
 	forget func() bool
 }
 
-// Read implements [net.Conn]. Sometimes the response is lost, and the connection with it.
+// Read implements [net.Conn]. It occasionally drops the response and closes the connection.
 func (c *connection) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if err := c.p.awake(); err != nil {

@@ -10,14 +10,14 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 )
 
-// An order is what a message asks for.
+// An order is the payment request that a message carries.
 type order struct {
-	key    string // of the operation
-	amount int    // tells one request from another
-	fate   string // what the provider makes of it: see fakebank.Payment
+	key    string // the operation's idempotency key
+	amount int    // distinguishes one request from another
+	fate   string // how the provider responds; see fakebank.Payment
 }
 
-// A deadLetter is a dead one.
+// A deadLetter is an order that ended up in the dead-letter queue.
 type deadLetter struct {
 	order
 
@@ -29,7 +29,7 @@ type content struct {
 	Fate   string `json:"fate"`
 }
 
-// Labels are stored with the claim.
+// Labels returns the labels to store with the claim.
 func (c content) Labels() map[string]string {
 	return map[string]string{"amount": strconv.Itoa(c.Amount)}
 }
@@ -38,33 +38,33 @@ func (c content) Labels() map[string]string {
 func (o order) declines() bool { return o.fate == "declined" || o.fate == "poor" }
 
 func (o order) body() string {
-	b, _ := json.Marshal(content{o.amount, o.fate}) //nolint:errchkjson // a number and a text
+	b, _ := json.Marshal(content{o.amount, o.fate}) //nolint:errchkjson // An int and a string always marshal.
 	return string(b)
 }
 
 func orderOf(key, body string) order {
 	var c content
-	_ = json.Unmarshal([]byte(body), &c) // all that is sent here can be read
+	_ = json.Unmarshal([]byte(body), &c) // The simulation sends only valid JSON.
 	return order{key, c.Amount, c.Fate}
 }
 
-// A demand is one operation, and the messages that ask for it.
+// A demand describes one operation and the schedule of the messages that request it.
 type demand struct {
 	order
 
-	copies []time.Duration // when they are sent
-	rival  time.Duration   // when the same key is sent with another amount; 0: never
+	copies []time.Duration // when each copy of the message is sent
+	rival  time.Duration   // when the same key is sent with a different amount, or 0 for never
 }
 
 const (
 	operations = 12
-	burst      = time.Minute // messages come together, so that workers have several at a time
+	burst      = time.Minute // Send times are rounded to this so that workers get several messages at once.
 )
 
-// demands are drawn before anything happens.
+// demands generates the random workload before the simulation starts.
 func demands(d *dice, r row, during time.Duration) (all []demand) {
 	fates := []string{"fine", "fine", "fine", "fine", "down", "lost", "late", "poor", "declined", "timeout"}
-	// it would pay again and again, and never hear of it
+	// Omit "timeout" for this configuration, where the worker would keep paying without ever getting a response.
 	if r.recovery == atLeastOnce && r.kind == fakebank.IgnoresKeys {
 		fates = fates[:len(fates)-1]
 	}
@@ -87,7 +87,8 @@ func (o order) other() order {
 	return o
 }
 
-// produce sends what is asked for, each message until it is accepted: a response that was lost makes a copy more.
+// produce sends the scheduled messages, retrying each until the broker confirms it. A lost response therefore results
+// in an extra copy.
 func (s *simulation) produce(p *process, all []demand) {
 	send := func(o order, at time.Duration) {
 		s.all.Go(func() {

@@ -50,11 +50,11 @@ func callMutants() []mutant {
 	}
 }
 
-// reconcileGroupMutants break the rule that a consumer asks only about its own records.
+// reconcileGroupMutants break the rule that a consumer looks up only its own records.
 func reconcileGroupMutants() []mutant {
 	call := version(rollingdeploy.Lookup, rollingdeploy.Call)
 	two := among(call, neighbor(call))
-	// A consumer renames its source, and a neighbor takes the old name.
+	// A consumer renames its source, and a different consumer reuses the old name.
 	renamed, successor := call, neighbor(call)
 	renamed.ReconcileGroup = "refunds-2"
 	successor.ReconcileGroup = call.ReconcileGroup
@@ -88,7 +88,8 @@ func reconcileGroupMutants() []mutant {
 	}
 }
 
-// keyMutants break the rule that only those who rely on a key touch an unknown outcome that only the key protects.
+// keyMutants break the rule that an unknown outcome protected only by an idempotency key may be retried or resolved
+// only by a version that also relies on that key.
 func keyMutants() []mutant {
 	lookupAndKey := among(version(rollingdeploy.Lookup, rollingdeploy.Call),
 		version(rollingdeploy.LookupKeyedRefund, rollingdeploy.Call))
@@ -206,7 +207,7 @@ func keyDateMutants() []mutant {
 	}
 }
 
-// crashMutants break the rules for the unknown outcome that a crash leaves in mode Rerun.
+// crashMutants break the rules that record an unknown outcome after a crash in Rerun mode.
 func crashMutants() []mutant {
 	call := among(version(rollingdeploy.SameKey, rollingdeploy.Call), version(rollingdeploy.Lookup, rollingdeploy.Call))
 	steps := among(version(rollingdeploy.SameKey, rollingdeploy.OneStep),
@@ -235,7 +236,7 @@ func crashMutants() []mutant {
 				version(rollingdeploy.SameKey, rollingdeploy.Renamed)),
 			step: before(func(rec *store.Record, _ *rules.Claim) {
 				if rec.Recovery.HandlerKind == store.HandlerCall {
-					// Its crash leaves an unknown outcome too, but no step record.
+					// A crash in a plain handler also leaves an unknown outcome, but no step record.
 					rec.Recovery.HandlerKind = store.HandlerPlain
 				}
 			}),
@@ -249,7 +250,7 @@ func dropOpenStep(rec *store.Record) {
 	}
 }
 
-// errorMutants break the rules for the unknown outcome that an error leaves or meets in mode Rerun.
+// errorMutants break the rules for when a handler error creates or preserves an unknown outcome in Rerun mode.
 func errorMutants() []mutant {
 	sameKey, lookup := version(rollingdeploy.SameKey, rollingdeploy.OneStep),
 		version(rollingdeploy.Lookup, rollingdeploy.OneStep)
@@ -280,7 +281,7 @@ func errorMutants() []mutant {
 	}
 }
 
-// firstStepMutants break the rule that a handler of steps records its first one under SameKey.
+// firstStepMutants break the rule that a step-based handler records its first step under SameKey.
 func firstStepMutants() []mutant {
 	// A crash still leaves an unknown outcome, as it does for a plain handler. Only the step's name is missing.
 	skipsStepRecord := func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
@@ -319,7 +320,8 @@ func firstStepMutants() []mutant {
 	}
 }
 
-// vouchMutants break the rule that allow-retry vouches only for a plain handler that was rejected.
+// vouchMutants break the rule that allow-retry lets a plain handler take over started steps only if the claim of a
+// plain handler was previously rejected.
 func vouchMutants() []mutant {
 	steps, plain := version(rollingdeploy.Lookup, rollingdeploy.TwoSteps),
 		version(rollingdeploy.AtMostOnce, rollingdeploy.NoSteps)
@@ -345,7 +347,7 @@ func vouchMutants() []mutant {
 	}
 }
 
-// startedStepMutants break the rule that a handler without steps never runs over a started step.
+// startedStepMutants break the rule that a handler without steps never runs once a step has been started.
 func startedStepMutants() []mutant {
 	steps, job := version(rollingdeploy.Lookup, rollingdeploy.TwoSteps),
 		version(rollingdeploy.AtMostOnce, rollingdeploy.Job)
@@ -380,7 +382,7 @@ func startedStepMutants() []mutant {
 	}
 }
 
-// expiryMutants let one kind of unresolved operation expire.
+// expiryMutants each let one kind of unresolved operation expire.
 func expiryMutants() []mutant {
 	w := among(version(rollingdeploy.SameKey, rollingdeploy.TwoSteps))
 	w.Exhausts = true

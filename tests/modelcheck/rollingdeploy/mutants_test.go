@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/tests/modelcheck/rollingdeploy"
 )
 
-// A mutant is Apply without one rule, and a few versions that need the rule.
+// A mutant is a variant of Apply with one rule removed, together with a scenario that depends on that rule.
 type mutant struct {
 	name     string
 	breaks   rollingdeploy.Invariant
@@ -19,7 +19,7 @@ type mutant struct {
 	step     rollingdeploy.ApplyFunc
 }
 
-// TestMutantsAreCaught removes one rule at a time. The real Apply must keep the invariant in the same scenario.
+// TestMutantsAreCaught removes one rule at a time. The real Apply must preserve the invariant in the same scenario.
 func TestMutantsAreCaught(t *testing.T) {
 	basetest.SkipUnlessLong(t)
 	t.Parallel()
@@ -32,7 +32,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	wantCaught(t, all)
 }
 
-// These scenarios are small enough for every run.
+// These scenarios are small, so they are not restricted to long test runs.
 func TestMutantsOfTheRulesForJobsAreCaught(t *testing.T) {
 	t.Parallel()
 	wantCaught(t, slices.Concat(jobEndMutants(), repeatableJobMutants()))
@@ -58,7 +58,7 @@ func wantCaught(t *testing.T, all []mutant) {
 	}
 }
 
-// among is a scenario of three attempts by the given versions.
+// among returns a scenario in which the given versions make up to three attempts in total.
 func among(versions ...rollingdeploy.Version) rollingdeploy.Scenario {
 	return rollingdeploy.Scenario{Versions: versions, Attempts: 3}
 }
@@ -68,7 +68,7 @@ func withOverride(w rollingdeploy.Scenario) rollingdeploy.Scenario {
 	return w
 }
 
-// before changes what the rules get to see of an event of type E, and of its record.
+// before returns an ApplyFunc that lets change modify each event of type E, and its record, before the rules run.
 func before[E rules.Event](change func(rec *store.Record, e *E)) rollingdeploy.ApplyFunc {
 	return func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
 		if e, ok := ev.(E); ok {
@@ -79,7 +79,7 @@ func before[E rules.Event](change func(rec *store.Record, e *E)) rollingdeploy.A
 	}
 }
 
-// after changes what the rules write for an event of type E.
+// after returns an ApplyFunc that lets change modify the record that the rules write for an event of type E.
 func after[E rules.Event](change func(rec, next *store.Record, now time.Time)) rollingdeploy.ApplyFunc {
 	return func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
 		d := r.Apply(&rec, ev, now)
@@ -94,7 +94,7 @@ func without(stepRecords []store.Step, states ...store.StepState) []store.Step {
 	return slices.DeleteFunc(stepRecords, func(m store.Step) bool { return slices.Contains(states, m.State) })
 }
 
-// claimStepMutants break the rules for a step that the claim of a Call has marked.
+// claimStepMutants break the rules for a step that a Call's claim records as started.
 func claimStepMutants() []mutant {
 	call := version(rollingdeploy.Lookup, rollingdeploy.Call)
 	return []mutant{

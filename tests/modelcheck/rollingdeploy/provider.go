@@ -5,26 +5,26 @@ import "time"
 // A providerEffectState is what the providers know about one effect, such as a refund. The model checker uses it to
 // detect a double payment when different versions of a program retry the same operation.
 //
-// An idempotency key protects only between two requests that both send it as one. A lookup function sees only a request
-// that has sent the key as its searchable reference. Neither reaches from one provider to another.
+// The provider deduplicates two requests only if both send the key as an idempotency key. A lookup function finds a
+// request only if it sent the key as a searchable reference. Neither mechanism works across providers.
 type providerEffectState struct {
 	happened bool
-	// protected says that the version that caused the effect has promised, by its recovery, not to repeat it.
-	// AtLeastOnce promises nothing. The recoveries that use keys cover only requests inside a dedupe.Step. The other
-	// fields describe that request.
+	// protected is true if the effect happened under a recovery that guarantees not to repeat it. AtLeastOnce gives no
+	// such guarantee, and key-based recoveries cover only requests made inside a dedupe.Step. The fields below describe
+	// the request that caused the effect.
 	protected bool
 	provider  uint8
 	step      stepID
 	key       downstreamKeyID
 	keyUse    downstreamKeyUse
-	old       bool // the provider has remembered the key for some hours
+	old       bool // the key has already aged by someHours
 }
 
-// A downstreamKeyUse says what a request has done with its key.
+// A downstreamKeyUse describes how a request passed its key to the provider.
 type downstreamKeyUse uint8
 
 const (
-	unused downstreamKeyUse = iota // also an idempotency key that the provider has forgotten
+	unused downstreamKeyUse = iota // no key was sent, or the provider has forgotten it
 	asIdempotencyKey
 	asReference
 )
@@ -33,9 +33,9 @@ const (
 func effectStateAfterRequest(v Version, s stepID, key downstreamKeyID) providerEffectState {
 	a := providerEffectState{happened: true, protected: true, provider: v.Provider, step: s, key: key}
 	switch {
-	case v.Recovery == AtMostOnce: // It covers the whole handler, and relies on no key.
+	case v.Recovery == AtMostOnce: // AtMostOnce protects the whole handler and needs no key.
 		return providerEffectState{happened: true, protected: true}
-	case v.Recovery == AtLeastOnce, s == noStep: // Nobody has promised to prevent a repeat.
+	case v.Recovery == AtLeastOnce, s == noStep: // There is no guarantee against a repeat.
 		return providerEffectState{happened: true}
 	case v.Recovery.reliesOnKey(s): // The recovery retries this step, and expects the provider to deduplicate it.
 		a.keyUse = asIdempotencyKey
@@ -45,7 +45,7 @@ func effectStateAfterRequest(v Version, s stepID, key downstreamKeyID) providerE
 	return a
 }
 
-// executeAndDetectRepeat reports whether the request has repeated a protected effect.
+// executeAndDetectRepeat executes the request and reports whether it repeated a protected effect.
 func (s *providerEffectState) executeAndDetectRepeat(request providerEffectState) (repeated bool) {
 	sameKey := s.provider == request.provider && s.key == request.key
 	if sameKey && s.keyUse == asIdempotencyKey && request.keyUse == asIdempotencyKey {
@@ -56,8 +56,8 @@ func (s *providerEffectState) executeAndDetectRepeat(request providerEffectState
 	return repeated
 }
 
-// expireKey lets span pass at the provider. It remembers an idempotency key through aWhile and through one someHours,
-// and forgets it after a second someHours or any longer span. A retry with that key then repeats the effect.
+// expireKey advances the provider's clock by span. An idempotency key survives aWhile and a single someHours, but
+// expires after a second someHours or any longer span. A retry with an expired key repeats the effect.
 func (s *providerEffectState) expireKey(span time.Duration) {
 	switch {
 	case s.keyUse != asIdempotencyKey, span == aWhile:

@@ -11,16 +11,18 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The model checker's search ends only if the set of idempotency records is finite. So this file clears the fields that
-// the state machine (package rules) does not need, rounds the times, and gives each distinct record a number.
+// The search terminates only if the set of idempotency records is finite. To keep it finite, this file clears the
+// fields that the state machine (package rules) does not need, rounds timestamps, and assigns an ID to each distinct
+// record.
 
-// The rules always see the same time. Time passes by moving the times of a record back. Short spans don't accumulate:
-// repeating aWhile never reaches keyTTL, and repeating aDay never reaches window, the retention period of a record.
+// The clock is fixed, so the model simulates the passage of time by moving a record's timestamps into the past. Short
+// spans don't accumulate: repeating aWhile never reaches keyTTL, and repeating aDay never reaches window, the retention
+// period of a record.
 const (
 	lease          = time.Minute
-	aWhile         = 10 * time.Minute // every lease ends
+	aWhile         = 10 * time.Minute // long enough for every lease to expire
 	someHours      = 8 * time.Hour    // a key is remembered after one such span, and forgotten after two
-	keyTTL         = 12 * time.Hour   // of the provider, for an idempotency key
+	keyTTL         = 12 * time.Hour   // how long the provider remembers an idempotency key
 	attentionAfter = 24 * time.Hour
 	aDay           = attentionAfter + time.Hour // the provider forgets its keys, and waiting records need an operator
 	window         = rules.DefaultWindow
@@ -28,23 +30,23 @@ const (
 
 func fixedNow() time.Time { return time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC) }
 
-// These tokens say who holds a record. Only the worker with the latest claim writes in this model, so it needs no token
-// for each worker.
+// These tokens identify the holder of a record. In this model only the worker with the latest claim writes, so workers
+// do not need individual tokens.
 const (
-	owner          = "owner"    // of the last claim
-	claimant       = "claimant" // of a claim that is being decided
-	reconcileOwner = "asker"    // of the reconciler that is asking
-	nobody         = "nobody"   // of whoever will not write again
+	owner          = "owner"    // the worker with the latest claim
+	claimant       = "claimant" // a worker whose claim is being decided
+	reconcileOwner = "asker"    // the reconciler that is running a lookup
+	nobody         = "nobody"   // a former holder that will never write again
 )
 
-// A recordID numbers a record. 0 is the absent one.
+// A recordID identifies an interned record. ID 0 is the absent record.
 type recordID uint32
 
-// A downstreamKeyID numbers an idempotency key that is sent to the provider.
+// A downstreamKeyID identifies an idempotency key that is sent to the provider.
 type downstreamKeyID uint8
 
-// A decisionCache numbers whole records, and remembers the rules' decisions about them.
-// Records that differ only in the fields that interning clears share one entry. An entry's record never changes.
+// A decisionCache interns records and caches the rules' decisions about them. Records that differ only in the fields
+// that interning clears share one entry. An entry's record never changes.
 type decisionCache struct {
 	ids     map[string]recordID
 	entries []*cachedRecord
@@ -54,13 +56,13 @@ type decisionCache struct {
 type cachedRecord struct {
 	store.Record
 
-	keys      [stepCount]downstreamKeyID // that the steps would get now
+	keys      [stepCount]downstreamKeyID // the current downstream key of each step
 	decisions []ruleDecision
 
-	// These records follow from this one. Each is 0 until it is needed.
+	// Records derived from this one. They are computed lazily, and 0 means not yet computed.
 	afterWhile, afterHours, afterDay recordID
-	withoutOwner                     recordID // its owner is gone
-	withoutReconciler                recordID // its reconciler has died
+	withoutOwner                     recordID // this record after its owner is gone
+	withoutReconciler                recordID // this record after its reconciler crashes
 }
 
 // A ruleDecision is what an event does to a record.
@@ -78,44 +80,44 @@ func newDecisionCache() *decisionCache {
 	return c
 }
 
-// internRecord clears the fields that are of no use to any decision, and returns the number of what is left.
-// A field that is added to the record later counts, unless it is cleared here.
+// internRecord clears the fields that no decision depends on and returns the ID of the resulting record. Any field
+// added to store.Record later will distinguish records unless it is cleared here.
 func (c *decisionCache) internRecord(rec store.Record) recordID {
 	rec = rec.Clone()
 	rec.Result = nil
-	rec.Lease.Fence = 0 // It counts the claims.
+	rec.Lease.Fence = 0 // The fence grows with every claim.
 	rec.Reconcile.Attempts = 0
 	rec.Reason = ""
 	rec.EndedAt = time.Time{}
 	rec.EndedBy = ""
 	rec.DecidedAt = time.Time{}
-	rec.Retry.Restarts = 0              // An operator's restart lets a too old message run, but none is old here.
-	rec.Lease.HeartbeatAt = time.Time{} // It only delays a lookup, and here no request is ever in flight.
+	rec.Retry.Restarts = 0              // Restarts matter only for old messages, which are not modeled.
+	rec.Lease.HeartbeatAt = time.Time{} // HeartbeatAt only delays lookups, and in-flight requests are not modeled.
 	if rec.State != store.StateInProgress {
 		rec.Lease.LockedUntil = time.Time{}
 	}
 	if rec.Attention.Reasons != 0 {
-		rec.Attention.At = fixedNow() // Only operators care since when it has needed attention.
+		rec.Attention.At = fixedNow() // The exact time matters only to operators.
 	}
-	// The provider may have forgotten the idempotency key. It does not matter since when.
+	// Once the idempotency key has expired, it does not matter how long ago that happened.
 	if !rec.Downstream.KeyExpiresAt.IsZero() && rec.Downstream.KeyExpiresAt.Before(fixedNow()) {
 		rec.Downstream.KeyExpiresAt = fixedNow().Add(-aDay)
 	}
 	for i, stepRecord := range rec.Steps {
 		if stepRecord.State == store.StepCompleted || stepRecord.State == store.StepDeclined {
-			rec.Steps[i].StartedAt = fixedNow() // Only a step that may run again has a key to forget.
+			rec.Steps[i].StartedAt = fixedNow() // Key expiry matters only for a step that may run again.
 		}
 	}
-	if rec.Lease.Owner == claimant { // The claim has won. The next claimant must have a different token.
+	if rec.Lease.Owner == claimant { // The claim succeeded, so free up its token for the next claimant.
 		rec.Lease.Owner = owner
 	}
 	text := encodeRecord(rec)
 	id, known := c.ids[text]
 	if !known {
-		id = recordID(len(c.entries)) //nolint:gosec // Memory ends long before.
+		id = recordID(len(c.entries)) //nolint:gosec // Memory would run out long before this overflows.
 		c.ids[text] = id
 		e := &cachedRecord{Record: rec}
-		// VoidGeneration is a part of each key. It rises when a reconciler has the provider block the earlier keys.
+		// VoidGeneration is part of every key. It is incremented when a reconciler voids the earlier keys.
 		for s := range stepCount {
 			e.keys[s] = c.internKey(rec.DownstreamKey(s.String(), rec.Downstream.VoidGeneration))
 		}
@@ -146,11 +148,11 @@ func (c *decisionCache) recordWithoutOwnerFields(id recordID) recordID {
 	return e.withoutOwner
 }
 
-// recordAgedBy returns the record after a while, some hours or a day.
+// recordAgedBy returns the record as it would be after span, which must be aWhile, someHours or aDay.
 func (c *decisionCache) recordAgedBy(id recordID, span time.Duration) recordID {
 	e := c.entries[id]
 	known := &e.afterWhile
-	switch span { //nolint:exhaustive // A Duration is no enumeration.
+	switch span { //nolint:exhaustive // time.Duration is not an enum.
 	case someHours:
 		known = &e.afterHours
 	case aDay:
@@ -162,8 +164,9 @@ func (c *decisionCache) recordAgedBy(id recordID, span time.Duration) recordID {
 	return *known
 }
 
-// ageRecord moves the record's times back. Every span ends the leases of the reconciler and the worker. Hours also age
-// the attempts and the idempotency keys, and only a day brings the record closer to needing an operator.
+// ageRecord moves the record's timestamps into the past. Any span expires the reconciler's and the worker's leases.
+// someHours and aDay also age the attempts and the idempotency keys, but only aDay brings the record closer to needing
+// attention.
 func ageRecord(rec store.Record, span time.Duration) store.Record {
 	if rec.Reconcile.Owner != "" {
 		rec.Reconcile.Until = fixedNow().Add(-aWhile)
@@ -186,14 +189,14 @@ func ageRecord(rec store.Record, span time.Duration) store.Record {
 			continue
 		}
 		*t = t.Add(-span)
-		if span == aDay || fixedNow().Sub(*t) > keyTTL { // No rule tells older times apart.
+		if span == aDay || fixedNow().Sub(*t) > keyTTL { // The rules treat all older timestamps alike.
 			*t = fixedNow().Add(-aDay)
 		}
 	}
 	return rec
 }
 
-// describeRecord says what a counterexample needs to know of a record.
+// describeRecord summarizes a record for display in a counterexample.
 func describeRecord(rec *store.Record) string {
 	text := rec.State.String()
 	add := func(yes bool, word string) {
@@ -212,7 +215,8 @@ func describeRecord(rec *store.Record) string {
 	return text
 }
 
-// encodeRecord returns a text that only equal records share. It uses reflection, so that it misses no new field.
+// encodeRecord returns a string that uniquely identifies the record's contents. It uses reflection so that new fields
+// are included automatically.
 func encodeRecord(rec store.Record) string {
 	return string(appendEncodedValue(make([]byte, 0, 256), reflect.ValueOf(&rec).Elem()))
 }

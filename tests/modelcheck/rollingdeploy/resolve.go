@@ -10,16 +10,16 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file gives the model checker for rolling deploys the moves of reconcilers and operators. They resolve an
-// operation whose step was interrupted, perhaps under another version of the program. The real state machine (the
-// rules) must reject each resolution that would skip handler code, or repeat a protected effect: a payment whose
-// recovery has promised "at most once".
+// This file defines the moves of reconcilers and operators, who resolve an operation whose step was interrupted,
+// perhaps under another version of the program. The real state machine (the rules) must reject each resolution that
+// would skip handler code, or repeat a protected effect: a payment whose recovery has promised "at most once".
 
-// reconcilerMoves lets the reconciler of a version lock (take) the record, ask the provider, and resolve it.
+// reconcilerMoves generates the moves in which one version's reconciler locks the record, queries the provider, and
+// resolves the record.
 //
-// It is bolder than the real one, so that the rules alone must stop it: it tries to take every record for whose step
-// it has a lookup function, and to complete every operation whose step it finds. Nothing happens between its take and
-// its resolution, because any write would discard the resolution.
+// The modeled reconciler is less careful than the real one, so that safety depends on the rules alone. It tries to lock
+// every record whose step it can look up, and to complete every operation whose step it finds. No other event occurs
+// between locking and resolving, because any write would invalidate the resolution.
 func (m *model) reconcilerMoves(s worldState, taking hashableRuleEvent) {
 	v, rec := m.Versions[taking.version], m.entries[s.record]
 	// A lookup needs an interrupted step, and lookup functions in both this version and the one that claimed last.
@@ -45,7 +45,7 @@ func (m *model) reconcilerMoves(s worldState, taking hashableRuleEvent) {
 	}
 }
 
-// exploreResolutions tries the resolutions of a reconciler that has taken the record.
+// exploreResolutions tries each resolution available to a reconciler that has locked the record.
 func (m *model) exploreResolutions(s worldState, version uint8, asked stepID) {
 	v := m.Versions[version]
 	resolution := func(how eventKind) { m.applyIfAllowed(s, hashableRuleEvent{kind: how, version: version}) }
@@ -67,12 +67,12 @@ func (m *model) exploreResolutions(s worldState, version uint8, asked stepID) {
 		resolution(lookupFoundLastStep)
 	} else {
 		resolution(lookupFoundNothing)
-		resolution(voidedAndFailed) // The rules reject it, unless the key was blocked at the provider.
+		resolution(voidedAndFailed) // The rules reject this unless the key was voided at the provider.
 	}
 }
 
-// afterReconcilerCrash is the state after a reconciler has locked the record and died: the lock stays, but nobody holds
-// its token.
+// afterReconcilerCrash returns the state after a reconciler has locked the record and died: the lock stays, but nobody
+// holds its token.
 func (m *model) afterReconcilerCrash(s worldState) worldState {
 	rec := m.entries[s.record]
 	if rec.withoutReconciler == 0 {
@@ -87,7 +87,7 @@ func (m *model) afterReconcilerCrash(s worldState) worldState {
 // lookupFindsEffect asks the version's provider about each key that the step has had.
 func (m *model) lookupFindsEffect(s worldState, v Version, asked stepID) bool {
 	keys := m.entries[s.record].DownstreamKeys(asked.String())
-	if v.Recovery == Void { // Taking the record has made a new key for the next attempt. No request has used it.
+	if v.Recovery == Void { // Skip the unused key that locking the record created for the next attempt.
 		keys = keys[1:]
 	}
 	return slices.ContainsFunc(keys, func(key string) bool {
@@ -95,10 +95,11 @@ func (m *model) lookupFindsEffect(s worldState, v Version, asked stepID) bool {
 	})
 }
 
-// operatorMoves tries what an operator can do. The operator sees all effects at all providers, and resolves truthfully.
+// operatorMoves generates an operator's possible moves. The operator can see every effect at every provider and
+// resolves records truthfully.
 func (m *model) operatorMoves(s worldState) {
 	rec := m.entries[s.record]
-	if rec.State == store.StateCompleted { // The rules alone must stop an operator who is wrong.
+	if rec.State == store.StateCompleted { // These decisions are mistakes, which the rules must reject.
 		for _, v := range []eventKind{operatorRetryable, terminate, allowRetry} {
 			m.applyIfAllowed(s, hashableRuleEvent{kind: v})
 		}
@@ -111,7 +112,7 @@ func (m *model) operatorMoves(s worldState) {
 		})
 		return s.accounts[e].happened && !spared
 	}
-	// A retry would repeat a payment that the record does not show, so a careful operator allows none.
+	// A retry would repeat a payment that the record does not show, so a careful operator does not allow one.
 	hidden := unrecorded(refunding) || unrecorded(booking)
 	if !hidden {
 		m.emitEventMove(s, hashableRuleEvent{kind: operatorRetryable})
@@ -154,11 +155,11 @@ func (m *model) allowRetry(s worldState) {
 // operator has not asked the provider, and relies on the record.
 func (m *model) terminateWithoutChecking(s worldState) {
 	did, next := m.nextState(s, hashableRuleEvent{kind: terminate})
-	// With a ProviderCheckReason, the real command demands a check at the provider, so this operator cannot go on.
+	// If there is a ProviderCheckReason, the real command refuses to run until the operator has checked the provider.
 	if did.outcome != outcome.Applied || triage.ProviderCheckReason(m.entries[s.record].Record) != "" {
 		return
 	}
-	if s.hasProtectedEffect() { // The corrected request would repeat it.
+	if s.hasProtectedEffect() { // The corrected request would repeat the effect.
 		did.brokenInvariant = CorrectionIsSafe
 	}
 	m.emit(did, next)

@@ -19,7 +19,7 @@ type Version struct {
 	Recovery       Recovery
 	Handler        HandlerVariant
 	ReconcileGroup string
-	Request        string // the hash of its messages' body; they all have the same key
+	Request        string // hash of the message body; all versions receive the same key
 	Provider       uint8
 }
 
@@ -27,7 +27,7 @@ func (v Version) String() string {
 	return fmt.Sprintf("[%v, %v, source %s, provider %d]", v.Recovery, v.Handler, v.ReconcileGroup, v.Provider)
 }
 
-// A Recovery stands for a dedupe.Recovery.
+// A Recovery models a dedupe.Recovery.
 type Recovery uint8
 
 // The recoveries. Void is a Lookup that first makes the provider reject the key permanently.
@@ -37,7 +37,7 @@ const (
 	SameKey
 	Lookup
 	LookupKeyedRefund // reconcile.SameKey for the refund, and a lookup function for the booking
-	LookupKeyedBook   // the other way round
+	LookupKeyedBook   // reconcile.SameKey for the booking, and a lookup function for the refund
 	Void
 )
 
@@ -72,8 +72,8 @@ func (r Recovery) reliesOnKey(s stepID) bool {
 		r == LookupKeyedBook && s.effect() == booking
 }
 
-// A HandlerVariant is the code of a version. Each one pays the same refund, and some also book it.
-// All but a Call have code after their last step, so finding the payment at the provider does not prove that they have
+// A HandlerVariant is the handler that a version runs. Every variant pays the same refund, and some also book it. All
+// but a Call have code after their last step, so finding the payment at the provider does not prove that they have
 // finished.
 type HandlerVariant uint8
 
@@ -81,11 +81,11 @@ type HandlerVariant uint8
 const (
 	Job       HandlerVariant = iota
 	NoSteps                  // a general handler (consumer.JSON) that pays outside any step
-	Call                     // its step has the operation's name
-	OneStep                  // a consumer.JSON with the step of the Call
-	TwoSteps                 // OneStep, and then the booking
-	Renamed                  // OneStep, whose step has another name
-	BookFirst                // TwoSteps in the other order
+	Call                     // a single step named after the operation
+	OneStep                  // a consumer.JSON with the same single step as Call
+	TwoSteps                 // OneStep followed by a booking step
+	Renamed                  // OneStep with its step renamed
+	BookFirst                // TwoSteps in reverse order
 )
 
 func (h HandlerVariant) String() string {
@@ -95,7 +95,7 @@ func (h HandlerVariant) String() string {
 // HasSteps reports whether the handler's effects are in steps.
 func (h HandlerVariant) HasSteps() bool { return h >= Call }
 
-// steps returns the handler's steps in their order. Those after the last are noStep.
+// steps returns the handler's steps in order, padded with noStep.
 func (h HandlerVariant) steps() [maxSteps + 1]stepID {
 	return [...][maxSteps + 1]stepID{
 		Call: {refund}, OneStep: {refund}, TwoSteps: {refund, book}, Renamed: {pay}, BookFirst: {book, refund},
@@ -104,7 +104,7 @@ func (h HandlerVariant) steps() [maxSteps + 1]stepID {
 
 const maxSteps = 2
 
-// A stepID is a step's name.
+// A stepID identifies a step by name.
 type stepID uint8
 
 const (
@@ -143,8 +143,8 @@ func (s stepID) effect() effectKind {
 }
 
 // handlerKind returns what the client stores about the version's handler. The client cannot see whether a general
-// handler uses steps, so it goes by the recovery: HandlerSteps means that all effects must be in steps, and
-// HandlerPlain that they need not be.
+// handler uses steps, so it infers the kind from the recovery: HandlerSteps means that all effects must be in steps,
+// and HandlerPlain that they need not be.
 func (v Version) handlerKind() store.HandlerKind {
 	switch {
 	case v.Handler == Call:
@@ -164,14 +164,15 @@ func (v Version) rules() rules.Rules {
 	return r
 }
 
-// commonRules allow two attempts, so that short histories run out of attempts: see [Scenario].Exhausts.
+// commonRules returns the rules that all versions share. They allow only two attempts so that even a short history can
+// exhaust them; see [Scenario].Exhausts.
 func commonRules() rules.Rules {
 	return rules.Rules{
 		Window: window, Lease: lease, MaxClockSkew: time.Second, MaxAttempts: 2, AttentionAfter: attentionAfter,
 	}
 }
 
-// hasStep reports whether the version's handler has the step, and so its recovery provides for it.
+// hasStep reports whether the version's handler has the step, in which case its recovery also covers it.
 func (v Version) hasStep(s stepID) bool {
 	steps := v.Handler.steps()
 	return s != noStep && slices.Contains(steps[:], s)

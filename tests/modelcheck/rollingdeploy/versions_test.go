@@ -7,12 +7,12 @@ import (
 	"github.com/claimonce/claimonce/tests/modelcheck/rollingdeploy"
 )
 
-// version is a version of the one consumer that most searches have.
+// version returns a version of the default consumer, which is the only consumer in most searches.
 func version(r rollingdeploy.Recovery, h rollingdeploy.HandlerVariant) rollingdeploy.Version {
 	return rollingdeploy.Version{Recovery: r, Handler: h, ReconcileGroup: "refunds", Request: "v1:a"}
 }
 
-// everyRecovery pairs each handler with each recovery that suits it.
+// everyRecovery pairs each handler with every compatible recovery.
 func everyRecovery(handlers ...rollingdeploy.HandlerVariant) (all []rollingdeploy.Version) {
 	for _, h := range handlers {
 		books := h == rollingdeploy.TwoSteps || h == rollingdeploy.BookFirst
@@ -25,20 +25,21 @@ func everyRecovery(handlers ...rollingdeploy.HandlerVariant) (all []rollingdeplo
 	return all
 }
 
-// growing are the versions of a handler that gains or loses steps.
+// growing returns the versions of a handler that gains or loses steps.
 func growing() []rollingdeploy.Version {
 	return everyRecovery(rollingdeploy.Job, rollingdeploy.NoSteps, rollingdeploy.Call, rollingdeploy.OneStep,
 		rollingdeploy.TwoSteps)
 }
 
-// neighbor is another consumer with the same operation name and table. It pays at another provider, and its messages
-// reuse the key for another request.
+// neighbor returns a second consumer that shares v's operation name and table. It uses a different provider, and its
+// messages reuse the key for a different request.
 func neighbor(v rollingdeploy.Version) rollingdeploy.Version {
 	v.ReconcileGroup, v.Request, v.Provider = "payouts", "v1:b", 1
 	return v
 }
 
-// consumers are the given versions, the same after their source was renamed, and their neighbors.
+// consumers returns three variants of each given version: the original, a copy whose source has been renamed, and a
+// second consumer that uses a different provider.
 func consumers(versions ...rollingdeploy.Version) (all []rollingdeploy.Version) {
 	for _, v := range versions {
 		renamed := v
@@ -64,7 +65,7 @@ func TestPromisesHoldAcrossVersionsAndSources(t *testing.T) {
 	}
 }
 
-// Any version may get each delivery, so the search deploys in both directions.
+// Each delivery can go to either version, so the search covers both the upgrade and the rollback.
 func TestPromisesHoldFromAPaymentToAJobAndBack(t *testing.T) {
 	t.Parallel()
 	job := version(rollingdeploy.AtLeastOnce, rollingdeploy.Job)
@@ -79,7 +80,8 @@ func TestPromisesHoldFromAPaymentToAJobAndBack(t *testing.T) {
 	}
 }
 
-// The guides warn of these cases. If a search stops finding one, the rules prevent it, and its warning can go.
+// The guides warn about these cases. If the search no longer finds one of them, the rules now prevent it and the
+// warning can be removed.
 func TestAcceptedRisksRepeatAnEffect(t *testing.T) {
 	t.Parallel()
 	call := version(rollingdeploy.Lookup, rollingdeploy.Call)

@@ -9,23 +9,24 @@ import (
 	"github.com/claimonce/claimonce/internal/triage"
 )
 
-// This file gives the model checker the operators' bulk commands, which retry, resolve or terminate (end permanently)
-// many keys at once. The danger is a stale file of keys: a customer may have been paid since it was made. So a command
-// names the file's time and the state (the status that applications see) that it expects. The real code must skip a
-// record that has changed since, or is in another state.
+// This file models the operators' bulk commands, which retry, resolve or terminate many keys at once. The danger is a
+// stale key file, because a customer may have been paid since the file was created. Each command therefore specifies
+// when the file was created and which application-visible state it expects. The real code must skip any record that has
+// changed since then or is in a different state.
 
-// A bulkKeyList is a file that names the key for a bulk decision.
-// It was true when it was made, and nobody checks it again.
+// A bulkKeyList models the key file for a bulk command. The list was accurate when it was created and is never
+// rechecked.
 //
 // Its author does not know the record's state, so the search runs it with each state. For a retry, they always check
-// that the customer has not ordered again. For a state that is not unknown, terminated or partial, they check nothing
-// else.
+// that the customer has not ordered again. They make further checks only for the unknown, terminated and partial
+// states.
 type bulkKeyList struct {
 	verb triage.Action
 	asOf time.Time
-	// unpaid means that the provider showed no further effect. The author checks that for the state unknown.
+	// unpaid means that the provider showed no unrecorded effect. The author checks this for unknown records.
 	unpaid bool
-	// stillOwed adds that no operator had paid in another way. The author checks that for terminated records.
+	// stillOwed means that unpaid is true and the customer had not been paid in any other way. The author checks this
+	// for terminated records.
 	stillOwed bool
 	// current means that nobody has written the record since the list was made.
 	current bool
@@ -63,8 +64,9 @@ func (m *model) possibleBulkDecisions() []possibleEvent {
 	return events
 }
 
-// makeKeyList returns false if a list exists already, or if the key does not belong on it. A list for a retry leaves
-// out a customer who has ordered again. A list for resolve, which marks keys as completed, needs every step paid.
+// makeKeyList creates the key list for verb. It returns false if a list already exists or the key does not belong on
+// it. A retry list excludes customers who have ordered again. A list for resolve, which marks keys as completed,
+// requires every step to have been paid.
 func (m *model) makeKeyList(verb triage.Action) bool {
 	if m.list.verb != "" {
 		return false
@@ -79,19 +81,19 @@ func (m *model) makeKeyList(verb triage.Action) bool {
 	return m.allPaid()
 }
 
-// runBulkDecisionOnList keeps the list, so that it can be run again.
+// runBulkDecisionOnList runs the list's command for the given state. The list is kept so that it can be run again.
 func (m *model) runBulkDecisionOnList(state dedupe.State) bool {
 	if m.list.verb == triage.ActionAllowRetry {
-		// The state partial is a termination after some provider calls took effect.
+		// Partial means that the operation was terminated after some provider calls took effect.
 		namesTerminated := state == dedupe.StateTerminated || state == dedupe.StatePartial
 		if state == dedupe.StateUnknown && !m.list.unpaid || namesTerminated && !m.list.stillOwed {
-			return false // A list for this state would not have had the key.
+			return false // A list for this state would not have included the key.
 		}
-		if namesTerminated && m.list.current { // The author wants to undo this termination, but knows of no later one.
+		if namesTerminated && m.list.current { // The author means to undo only a termination that predates the list.
 			m.terminated = false
 		}
 	}
-	step, _ := m.record.InterruptedStep() // The author has asked about every step, so any --step may be given.
+	step, _ := m.record.InterruptedStep() // The author checked every step, so any --step may be given.
 	list := triage.BulkKeyList{Keys: []dedupe.Key{m.key}, State: state, AsOf: m.list.asOf, Step: step.Name}
 	decision := triage.Decision{
 		Action: m.list.verb, By: operatorIdentity(), SkipSteps: m.list.verb == triage.ActionResolve,
@@ -100,8 +102,9 @@ func (m *model) runBulkDecisionOnList(state dedupe.State) bool {
 		triage.RateAndProgressOptions{})))
 }
 
-// bulkTerminateWithdrawn makes its list and runs it at once. Any order may be withdrawn, so such a list is always true.
-// An older list, or one with another state, could only skip the key.
+// bulkTerminateWithdrawn creates a list of withdrawn orders and terminates them immediately. Any order can be
+// withdrawn, so such a list is always accurate. Older lists and lists for other states are not modeled because they
+// could only cause the key to be skipped.
 func (m *model) bulkTerminateWithdrawn() bool {
 	list := triage.BulkKeyList{Keys: []dedupe.Key{m.key}, State: m.customerVisibleState(), AsOf: time.Now()}
 	decision := triage.Decision{Action: triage.ActionTerminate, By: operatorIdentity()}
@@ -109,7 +112,8 @@ func (m *model) bulkTerminateWithdrawn() bool {
 		triage.RateAndProgressOptions{})))
 }
 
-// bulkTerminateExhausted needs no file: the command itself finds the records that have used up their attempts.
+// bulkTerminateExhausted runs terminate --exhausted, which needs no key file because it searches for the records that
+// have used up their attempts.
 func (m *model) bulkTerminateExhausted() bool {
 	which := triage.ExhaustedFilter{Scope: triage.Scope{Operation: operation}}
 	return m.decideBulk(must(m.client.PlanTerminateExhausted(context.Background(), which, operatorIdentity())))

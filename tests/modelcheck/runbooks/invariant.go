@@ -7,7 +7,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file has the properties that the model checker tests after each delivery, fault or operator command. They
+// This file defines the properties that the model checker tests after each delivery, fault or operator command. They
 // compare what was really paid with the record, and with its state, the status that customers see.
 //
 // "Failed" promises that nothing was paid, so the customer may order again. "Terminated" means that an operator has
@@ -27,21 +27,21 @@ const (
 	NoHiddenPayment    Invariant = "a terminated record shows every step that was paid, or needs attention"
 	RedriveLeavesEnded Invariant = "a redrive leaves the dead letter of a failed or terminated operation"
 
-	// CompletedIsPaidAfterLostRetry stands in for CompletedIsPaid in the one case where that is known not to hold.
-	// Restoring a backup has lost a retry, and the provider has declined that retry's payment after accepting it. The
-	// next retry gets the same idempotency key, so the provider replays its acceptance and pays nothing.
+	// CompletedIsPaidAfterLostRetry replaces CompletedIsPaid in the one case where it is known not to hold: the
+	// provider accepts a retry's payment and later declines it, and a restore then erases that retry from the record.
+	// The next retry gets the same idempotency key, so the provider replays its acceptance without paying.
 	CompletedIsPaidAfterLostRetry Invariant = "the state completed means paid, even if a lost retry was declined late"
 )
 
-// checkInvariant records that the current event breaks an invariant, unless it holds.
+// checkInvariant records a violation of p by the current event if holds is false.
 func (s *state) checkInvariant(p Invariant, holds bool) {
 	if !holds && !slices.Contains(s.broken, p) {
 		s.broken = append(s.broken, p)
 	}
 }
 
-// checkPaymentInvariants is called before a step is paid. outsidePayment says whether the customer has got the money in
-// another way: by a new order, by hand or by a correction. noOutsidePayment means by none of them.
+// checkPaymentInvariants is called before a step is paid. It checks that the operation has not been terminated and that
+// the customer has not already been paid, whether by this step, a new order, a manual payment or a correction.
 func (s *state) checkPaymentInvariants(step string) {
 	s.checkInvariant(PaidOnce, !s.provider.hasPaid(step) && s.outsidePayment == noOutsidePayment)
 	s.checkInvariant(StaysTerminated, !s.terminated)
@@ -53,15 +53,15 @@ func (m *model) checkCustomerVisibleStatus() {
 	state := m.customerVisibleState()
 	if state == dedupe.StateCompleted {
 		promise := CompletedIsPaid
-		if m.lostPaidRetry { // Only a late decline can leave it unpaid.
+		if m.lostPaidRetry { // Only a late decline can leave the operation unpaid.
 			promise = CompletedIsPaidAfterLostRetry
 		}
-		// completedButUnpaid excuses what claimonce cannot know: an operator has imported an unpaid key as done, or the
-		// provider has declined the payment after the completion.
+		// completedButUnpaid exempts two cases that claimonce cannot detect: an operator imported an unpaid key as
+		// done, or the provider declined the payment after the operation completed.
 		m.checkInvariant(promise, m.allPaid() || m.outsidePayment != noOutsidePayment || m.completedButUnpaid)
 	}
 	if state == dedupe.StateFailed {
-		// A new order is what "failed" invites, so it does not make that status false.
+		// Customers are expected to order again after a failure, so a new order does not contradict this status.
 		m.checkInvariant(FailedIsUnpaid, !m.anyPaid() &&
 			(m.outsidePayment == noOutsidePayment || m.outsidePayment == byNewOrder))
 	}
@@ -84,7 +84,7 @@ func (m *model) hasUnrecordedPayment() bool {
 	})
 }
 
-// hasReversedStep reports whether the record has a completed step whose payment no longer stands.
+// hasReversedStep reports whether the record has a completed step whose payment has been reversed.
 func (m *model) hasReversedStep() bool {
 	return slices.ContainsFunc(m.steps, func(step string) bool {
 		return m.isStepCompleted(step) && !m.provider.hasPaid(step)

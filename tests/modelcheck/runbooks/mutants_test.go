@@ -15,8 +15,8 @@ import (
 	"github.com/claimonce/claimonce/tests/modelcheck/runbooks"
 )
 
-// TestMutantsAreCaught adds one unsafe feature to the client, or removes one check.
-// The real client must keep every invariant in the same scenario.
+// TestMutantsAreCaught adds one unsafe feature to the client, or removes one check. The real client must preserve every
+// invariant in the same scenario.
 func TestMutantsAreCaught(t *testing.T) {
 	basetest.SkipUnlessLong(t)
 	t.Parallel()
@@ -62,7 +62,8 @@ func TestMutantsAreCaught(t *testing.T) {
 	}
 }
 
-// Each case shows that the runbooks need an instruction. If one is no longer found, its instruction can go.
+// Each case shows that a runbook instruction is necessary. If a case no longer produces a counterexample, its
+// instruction can be removed.
 func TestMutantsOfTheRunbooksAreCaught(t *testing.T) {
 	basetest.SkipUnlessLong(t)
 	t.Parallel()
@@ -108,7 +109,7 @@ func TestMutantsOfTheRunbooksAreCaught(t *testing.T) {
 	}
 }
 
-// forget lets the key take any request, so that a correction needs no new key.
+// forget resets a terminated record to accept any request, so that a correction can reuse the key.
 func forget(ctx context.Context, c *triage.Client, rec store.Record, d triage.Decision) (store.Record, error) {
 	after, err := c.Decide(ctx, rec, d)
 	if err != nil || rec.State == store.StateAbsent {
@@ -122,7 +123,7 @@ func forget(ctx context.Context, c *triage.Client, rec store.Record, d triage.De
 	return overwrite(ctx, c, after)
 }
 
-// hurry decides without regard to maxLatency.
+// hurry applies the decision without waiting for maxLatency to pass.
 func hurry(ctx context.Context, c *triage.Client, rec store.Record, d triage.Decision) (store.Record, error) {
 	rec.Recovery.MaxLatency = 0
 	return c.Decide(ctx, rec, d)
@@ -135,14 +136,15 @@ func hurryIfEnded(ctx context.Context, c *triage.Client, rec store.Record, d tri
 	return c.Decide(ctx, rec, d)
 }
 
-// postdate accepts any list that was made after the lease of an unknown outcome had ended.
+// postdate treats a list as up to date if the outcome is unknown and the list was created after the lease expired.
 func postdate(list *triage.BulkKeyList, rec store.Record) {
 	if rec.State == store.StateUnknown && list.AsOf.After(rec.Lease.LockedUntil) {
 		list.AsOf = time.Now()
 	}
 }
 
-// reopen lets a completed operation run again. That second payment is wanted, but the record loses the first.
+// reopen lets a completed operation run again. The second payment is intentional, but the record loses track of the
+// first.
 func reopen(ctx context.Context, c *triage.Client, rec store.Record, d triage.Decision) (store.Record, error) {
 	if rec.State != store.StateCompleted {
 		return c.Decide(ctx, rec, d)
@@ -154,7 +156,7 @@ func reopen(ctx context.Context, c *triage.Client, rec store.Record, d triage.De
 	return overwrite(ctx, c, rec)
 }
 
-// dismiss only takes an exhausted record off the attention list.
+// dismiss removes an exhausted record from the attention list without terminating it.
 func dismiss(ctx context.Context, c *triage.Client, rec store.Record, d triage.Decision) (store.Record, error) {
 	if rec.Attention.Reasons != store.AttentionExhausted {
 		return c.Decide(ctx, rec, d)
@@ -163,7 +165,7 @@ func dismiss(ctx context.Context, c *triage.Client, rec store.Record, d triage.D
 	return overwrite(ctx, c, rec)
 }
 
-// fail ends the operation with the same state as a decline does.
+// fail marks the operation as failed instead of terminated, as if it had been declined.
 func fail(ctx context.Context, c *triage.Client, rec store.Record, d triage.Decision) (store.Record, error) {
 	after, err := c.Decide(ctx, rec, d)
 	if err != nil {
@@ -178,7 +180,7 @@ func verify(ctx context.Context, c *triage.Client, rec store.Record, d triage.De
 	return c.Decide(ctx, rec, d)
 }
 
-// skip completes an operation of several steps as if it were a Call.
+// skip completes a multi-step operation as if it were a Call.
 func skip(ctx context.Context, c *triage.Client, rec store.Record, d triage.Decision) (store.Record, error) {
 	d.SkipSteps = d.Step == ""
 	return c.Decide(ctx, rec, d)
@@ -218,7 +220,7 @@ func ignoreState(list *triage.BulkKeyList, rec store.Record) {
 	list.State = dedupe.State(rules.StateOf(&rec, time.Now()))
 }
 
-// overwrite stores a changed copy of the current record, without asking the rules.
+// overwrite stores a changed copy of the current record, bypassing the rules.
 func overwrite(ctx context.Context, c *triage.Client, rec store.Record) (store.Record, error) {
 	_, err := engine.FromClient(c.Dedupe).Store().CompareAndSwap(ctx, rec.Key, store.AtRevision(rec.Revision), rec)
 	return rec, err
@@ -230,12 +232,12 @@ type (
 	listFunc    func(*triage.BulkKeyList, store.Record)
 )
 
-// A mutant is the real client, apart from the one function that is set.
+// A mutant behaves like the real client, except for the one hook that is set.
 type mutant struct {
 	*triage.Client
 
 	verb         triage.Action
-	decide       decideFunc // replaces the verb
+	decide       decideFunc // replaces Decide when the action is verb
 	afterPreview previewFunc
 	beforePlan   listFunc
 }

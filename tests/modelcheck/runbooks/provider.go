@@ -16,31 +16,33 @@ import (
 // keyRetention is how long the provider remembers an idempotency key under SameKey.
 const keyRetention = 24 * time.Hour
 
-// searchDelay is how long a payment takes to show in a late search. The events of a history take less time together.
+// searchDelay is how long a payment takes to appear in the provider's search under LateSearch. It exceeds the total
+// time taken by the other events in a history.
 const searchDelay = 6 * time.Hour
 
 var errProvider = errors.New("the provider reports an error")
 
 // A providerState is the model checker's payment provider. It knows what was really paid for each step of the handler,
-// so the invariants are judged by it. Restoring a backup of the store does not change it. The states of the search
-// share its slices, so clip or clone them before a change.
+// so the invariants are checked against it. Restoring a backup of the store does not change it. Its slices are shared
+// between search states, so clip or clone them before modifying them.
 type providerState struct {
 	payments     []payment
 	responses    []cachedProviderResponse
-	hasForgotten bool // It forgets its responses only once in a history.
+	hasForgotten bool // The cached responses have expired, which happens at most once per history.
 }
 
 type payment struct {
 	id, step, key string
 	reversed      bool // declined later, or compensated
-	hidden        bool // the search does not show it yet
+	hidden        bool // not yet visible in the provider's search
 }
 
-// A cachedProviderResponse is what the provider replays for an idempotency key. With only a key, it is a decline.
+// A cachedProviderResponse is what the provider replays for an idempotency key. If only key is set, the response is a
+// decline.
 type cachedProviderResponse struct {
 	key         string
 	paymentID   string
-	needsNewKey bool // a temporary rejection, which only a retry under a new key gets past
+	needsNewKey bool // a temporary rejection; a retry can succeed only with a new key
 }
 
 func (r cachedProviderResponse) result() (string, error) {
@@ -53,7 +55,7 @@ func (r cachedProviderResponse) result() (string, error) {
 	return "", dedupe.Permanent(errProvider)
 }
 
-// paymentID returns the id of a step's payment that still stands, or "".
+// paymentID returns the ID of the step's payment, or "" if there is none or it was reversed.
 func (p *providerState) paymentID(step string) string {
 	for _, paid := range p.payments {
 		if paid.step == step && !paid.reversed {
@@ -65,7 +67,7 @@ func (p *providerState) paymentID(step string) string {
 
 func (p *providerState) hasPaid(step string) bool { return p.paymentID(step) != "" }
 
-// showsPayment is hasPaid as an operator sees it.
+// showsPayment is like hasPaid, but considers only payments that an operator can see in the provider's search.
 func (p *providerState) showsPayment(step string) bool {
 	return slices.ContainsFunc(p.payments, func(paid payment) bool {
 		return paid.step == step && !paid.reversed && !paid.hidden
@@ -95,8 +97,8 @@ func (p *providerState) reverseAll() {
 	}
 }
 
-// statement lists the payments that still stand, without the oldest skip payments. After a restore, the operator
-// reads it to find the lost payments. skip models a statement that begins at the backup.
+// statement lists the payments that have not been reversed, omitting the first skip payments. After a restore, the
+// operator reads it to find the lost payments. skip models a statement that begins at the backup.
 func (p *providerState) statement(skip int) (lines []compare.StatementLine) {
 	for i, paid := range p.payments[skip:] {
 		if !paid.reversed {
@@ -118,7 +120,8 @@ func (m *model) pay(step, key string) (string, error) {
 	return m.cacheProviderResponse(cachedProviderResponse{key: key, paymentID: id})
 }
 
-// cacheProviderResponse remembers a response only under SameKey. The other recoveries must work without that help.
+// cacheProviderResponse returns r's result, caching it only under SameKey. The other recoveries must be safe even if
+// the provider does not deduplicate requests.
 func (m *model) cacheProviderResponse(r cachedProviderResponse) (string, error) {
 	if m.scenario.Recovery == SameKey {
 		m.provider.cacheResponse(r)
@@ -126,7 +129,7 @@ func (m *model) cacheProviderResponse(r cachedProviderResponse) (string, error) 
 	return r.result()
 }
 
-// lookup is the reconciler's lookup function. The recovery Void also blocks the key at the provider, so that a delayed
+// lookup is the reconciler's lookup function. Under Void, it also blocks the key at the provider, so that a delayed
 // request cannot pay after a "not found".
 func (m *model) lookup(_ context.Context, q reconcile.Query) (id string, found bool, err error) {
 	if m.scenario.Recovery == Void {
@@ -151,8 +154,8 @@ func (m *model) providerEvents() []possibleEvent {
 	}
 }
 
-// reverseCompletedPayment takes back the payment of a completed operation that has a single provider call. Its record
-// rightly stays completed: that says that the provider accepted the payment, not that the money arrived.
+// reverseCompletedPayment reverses the payment of a completed Call. The record correctly stays completed, because that
+// state means that the provider accepted the payment, not that the money arrived.
 func (m *model) reverseCompletedPayment() bool {
 	if m.scenario.Handler != Call || m.record.State != store.StateCompleted || !m.anyPaid() {
 		return false

@@ -16,14 +16,14 @@ import (
 // docs/restore.md has operators repair that: they read the provider's statement, and import each paid key as completed.
 // This file lets the model checker test that guide, so change the two together.
 //
-// A restore is one event, because the guide stops all workers and operators. The record from just before it, called
-// lost, stands for what the logs, the tickets and the audit trail still tell. A scenario's Mistake ignores one
-// instruction, to show that it is needed.
+// A restore is one event, because the guide stops all workers and operators. The variable lost holds the record from
+// just before the restore, and represents what operators can still learn from logs, tickets and the audit trail. A
+// scenario's Mistake ignores one instruction, to show that it is needed.
 
 // A storeBackup is the record as it was when the backup was taken.
 type storeBackup struct {
 	record   *store.Record
-	payments int // how many the provider had made by then
+	payments int // number of payments that the provider had made at backup time
 }
 
 func (m *model) backupAndRestoreEvents() []possibleEvent {
@@ -56,7 +56,7 @@ func (m *model) restoreWithPartialStatement() bool {
 	return allowed && m.restoreBackup(m.backup.payments)
 }
 
-// restoreBackup puts the backup in place, and follows the guide with a statement that lacks the oldest skip payments.
+// restoreBackup restores the backup and follows the guide, using a statement that omits the first skip payments.
 func (m *model) restoreBackup(skip int) bool {
 	if m.backup.record == nil {
 		return false
@@ -74,7 +74,7 @@ func (m *model) restoreBackup(skip int) bool {
 	if m.scenario.Mistake != KeepsListAfterRestore {
 		m.list = bulkKeyList{} // The store can no longer tell that a bulk command's list of keys is stale.
 	}
-	// The backup has an import that an operator has since found wrong and terminated. The operator repeats that.
+	// The backup contains a mistaken import that an operator later terminated, so the operator terminates it again.
 	if isImportedAsCompleted(m.record) && !isImportedAsCompleted(lost) &&
 		m.scenario.Mistake != KeepsWrongImportAfterRestore {
 		m.mustDecide(triage.Decision{Action: triage.ActionTerminate, Verified: true})
@@ -85,8 +85,8 @@ func (m *model) restoreBackup(skip int) bool {
 	return true
 }
 
-// highestRetiredKeyEpoch is the highest key epoch that a retry of a restored record promises not to use again. The
-// epoch is a counter in the idempotency keys that the provider gets, which an operator's retry can raise.
+// highestRetiredKeyEpoch returns the highest key epoch that a retry of the restored record is guaranteed not to reuse.
+// The epoch is a counter in the downstream keys that an operator's retry can increment.
 func highestRetiredKeyEpoch(rec *store.Record) int {
 	if rec.State == store.StateAbsent {
 		return rules.MaxLostKeyRotations // The epoch is lost, so a retry after an import skips this many.
@@ -114,8 +114,8 @@ func (m *model) importPayments(lost *store.Record, skip int) {
 	}
 }
 
-// closePartiallyPaid handles an operation of which the statement shows only some steps. If it was declined or
-// terminated before the restore, the operator reverses those payments. If the restored record knows of them all, a
+// closePartiallyPaid handles an operation for which the statement shows only some steps. If it was declined or
+// terminated before the restore, the operator reverses those payments. If the restored record shows all of them, a
 // worker can safely do the rest.
 func (m *model) closePartiallyPaid(lost *store.Record) {
 	checksDecisions := m.scenario.Mistake != FinishesTerminatedAfterRestore
@@ -134,9 +134,9 @@ func (m *model) closePartiallyPaid(lost *store.Record) {
 	}
 }
 
-// reapplyLostTerminalState ends the operation again if the restore has lost its end (part 5 of the guide). Otherwise a
-// duplicate would run it, although its customer may have ordered again or been paid by hand. An operator may repeat a
-// lost allow-retry in a later event.
+// reapplyLostTerminalState ends the operation again if the restore lost its terminal state (part 5 of the guide).
+// Otherwise a duplicate would run it, although its customer may have ordered again or been paid by hand. An operator
+// may repeat a lost allow-retry in a later event.
 func (m *model) reapplyLostTerminalState(lost *store.Record) {
 	// EndedBy names the operator who completed the record. completedButUnpaid means a wrong import, or a payment that
 	// the provider declined after the completion. Neither should be marked as done again.
@@ -155,7 +155,7 @@ func (m *model) reapplyLostTerminalState(lost *store.Record) {
 
 // recordDeadLetter remembers a dead letter that an operator will take as proof of failure after a restore. The guide
 // accepts the reasons operation_failed, given_up and operation_terminated (MessageFailed). Accepting the reason
-// permanent (MessageDeclined) is a mistake, because an earlier attempt may have paid.
+// "permanent" (MessageDeclined) is a mistake, because an earlier attempt may have paid.
 func (m *model) recordDeadLetter(fate engine.MessageOutcome) {
 	isFailure := fate == engine.MessageFailed ||
 		fate == engine.MessageDeclined && m.scenario.Mistake == ImportsDoubtAsFailure
@@ -164,7 +164,7 @@ func (m *model) recordDeadLetter(fate engine.MessageOutcome) {
 	}
 }
 
-// importAsCompleted runs import, and then the resolve that it prints for an existing record.
+// importAsCompleted runs import, followed by the resolve command that import suggests for an existing record.
 func (m *model) importAsCompleted() {
 	plan := must(m.client.PlanImport(context.Background(), []dedupe.Key{m.key}, triage.RateAndProgressOptions{}))
 	done := must(m.client.Import(context.Background(), plan, operatorIdentity(), triage.RateAndProgressOptions{}))
@@ -173,10 +173,11 @@ func (m *model) importAsCompleted() {
 	}
 }
 
-// importAsTerminated runs import --terminated, and then the terminate that it prints for an existing record.
+// importAsTerminated runs import --terminated, followed by the terminate command that import suggests for an existing
+// record.
 //
-// If that is rejected, the operator adds --verified on the strength of the statement alone. The guide also has them ask
-// the provider, so it is safer than this.
+// The modeled operator passes --verified based on the statement alone. The guide also tells operators to ask the
+// provider, so it is safer than this model.
 func (m *model) importAsTerminated() {
 	plan := must(m.client.PlanImportAsTerminated(context.Background(), []dedupe.Key{m.key},
 		triage.RateAndProgressOptions{}))
@@ -184,7 +185,7 @@ func (m *model) importAsTerminated() {
 	if len(done.Unresolved) > 0 {
 		m.mustDecide(triage.Decision{Action: triage.ActionTerminate, Verified: true})
 	}
-	if done.Completed == 0 { // The import leaves a completed record alone, so that one is not terminated.
+	if done.Completed == 0 { // The import does not terminate a record that is already completed.
 		m.terminated = true
 	}
 }

@@ -36,7 +36,8 @@ func everyConsumer(w runbooks.Scenario) (all []runbooks.Scenario) {
 	return all
 }
 
-// requireInvariantsHold accepts only the case of TestLostRetryThatWasDeclinedLateEndsDoneButUnpaid.
+// requireInvariantsHold fails the test on any counterexample other than the known limitation covered by
+// TestLostRetryThatWasDeclinedLateEndsDoneButUnpaid.
 func requireInvariantsHold(t *testing.T, w runbooks.Scenario) (states int) {
 	t.Helper()
 	found := search(t, w, runbooks.UnmodifiedClient)
@@ -128,7 +129,8 @@ func TestSecondRetryOfAnImportedRecordGetsNewKeys(t *testing.T) {
 	requireInvariantsHold(t, runbooks.Scenario{Recovery: runbooks.SameKey, Decisions: 3, Faults: 1, Restore: true})
 }
 
-// A search also finds nothing if the real code rejects every command, or if a condition of the model is never true.
+// This guards against a search that passes vacuously, because the real code rejects every command or one of the model's
+// preconditions is never true.
 func TestEveryEventHappensUnlessItMustNot(t *testing.T) {
 	t.Parallel()
 	counts := map[string]int{}
@@ -167,7 +169,7 @@ func TestEveryEventHappensUnlessItMustNot(t *testing.T) {
 	}
 }
 
-// requireBroken returns the shortest history that breaks an invariant.
+// requireBroken returns the shortest history that violates p, and fails the test if there is none.
 func requireBroken(
 	t *testing.T, w runbooks.Scenario, tools runbooks.TriageClientWrapper, p runbooks.Invariant,
 ) runbooks.Counterexample {

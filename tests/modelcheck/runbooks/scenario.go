@@ -2,23 +2,23 @@ package runbooks
 
 import "github.com/claimonce/claimonce/internal/stdext/enum"
 
-// A Scenario is one consumer, and the bounds of the model checker's search. The search tries every order of deliveries,
-// faults and operators' commands on one key, and looks for a double payment or a false status.
+// A Scenario describes one consumer and the bounds of the model checker's search. The search tries every order of
+// deliveries, faults and operators' commands on one key, and looks for a double payment or a false status.
 type Scenario struct {
 	Recovery Recovery
 	Handler  HandlerKind
 
-	// Decisions limits the operators' commands that change the record. Those of the restore guide don't count.
+	// Decisions limits the operators' commands that change the record. Commands run as part of a restore don't count.
 	Decisions int
 	// Faults limits the deliveries that go wrong, and the payments that the provider declines later.
 	Faults int
 
-	WithKeyList bool            // An operator may list the key for a bulk command, and run that later, also repeatedly.
+	WithKeyList bool            // An operator may list the key for a bulk command and later run it repeatedly.
 	Restore     bool            // The store may be backed up once, and restored at any later time.
-	Mistake     OperatorMistake // The zero value is none.
+	Mistake     OperatorMistake // The zero value means that operators make no mistakes.
 
 	// LateSearch keeps a payment out of the provider's search until maxLatency has passed, which is a separate event.
-	// Operators believe that search. It needs Lookup or Void, and no Restore.
+	// Operators trust the search results. LateSearch requires Lookup or Void and cannot be combined with Restore.
 	LateSearch bool
 }
 
@@ -41,7 +41,7 @@ type HandlerKind uint8
 
 // The handlers.
 const (
-	Call     HandlerKind = iota // one step that has the operation's name
+	Call     HandlerKind = iota // a single step named after the operation
 	TwoSteps                    // a credit note, and then a transfer
 )
 
@@ -54,27 +54,29 @@ func (h HandlerKind) steps() []string {
 	return []string{"note", "transfer"}
 }
 
-// An OperatorMistake is one instruction of the guides that the simulated operators ignore. The library cannot make up
-// for it, so the search must find a broken invariant. That shows that the instruction is needed.
+// An OperatorMistake is one instruction of the guides that the simulated operators ignore. The library cannot protect
+// against such a mistake, so the search must find a violation, which shows that the instruction is necessary.
 type OperatorMistake uint8
 
-// The mistakes.
+// The mistakes that an operator can make.
 const (
-	// Lies says that nothing took effect, without asking the provider.
+	// Lies means that the operator claims that nothing took effect without having asked the provider.
 	Lies OperatorMistake = iota + 1
 	// IgnoresReorderWarning resends a failed request under a new key, without checking whether the customer has ordered
 	// again.
 	IgnoresReorderWarning
-	// AllowsOrdersAfterList lets a customer order again whose key is on the list for a bulk retry.
+	// AllowsOrdersAfterList lets a customer order again while their key is on the list for a bulk retry.
 	AllowsOrdersAfterList
 	// AllowsManualPayAfterList pays by hand for an operation that an operator has stopped (terminated), although it is
 	// on the list for a bulk retry.
 	AllowsManualPayAfterList
-	// IgnoresMayStillPay pays by hand after a termination, although the command has said that it may still pay.
+	// IgnoresMayStillPay pays by hand after a termination, although the command warned that the operation may still
+	// pay.
 	IgnoresMayStillPay
 
 	// ImportsDoubtAsFailure restores with a provider's statement that begins at the backup, trusts it alone, and counts
-	// a dead letter with the reason permanent as proof that nothing was paid. An earlier version of the guide said so.
+	// a dead letter with the reason permanent as proof that nothing was paid. An earlier version of the guide
+	// recommended this.
 	ImportsDoubtAsFailure
 	// KeepsListAfterRestore runs a bulk command on a list that was made before the restore.
 	KeepsListAfterRestore

@@ -16,11 +16,11 @@ import (
 // reconciler's wait before a lookup, so events never overlap.
 const betweenEvents = 5 * time.Minute
 
-// A SearchResult is what a search has found.
+// A SearchResult is the result of a [Search].
 type SearchResult struct {
 	States          int
-	Counterexamples []Counterexample // the shortest first
-	Events          map[string]int   // how often each event has happened, which is 0 if it was never possible
+	Counterexamples []Counterexample // ordered from shortest to longest
+	Events          map[string]int   // number of times each event occurred; 0 if it was never possible
 }
 
 // A Counterexample is a history whose last event breaks invariants.
@@ -36,7 +36,7 @@ func (c Counterexample) String() string {
 // A possibleEvent is something that may happen next.
 type possibleEvent struct {
 	name string
-	cost searchBudgetUsed // A scenario allows each history only so many operators' decisions and faults.
+	cost searchBudgetUsed // counts against the scenario's limits on operator decisions and faults
 	// applyFunc changes the model's state. It returns false if the event is impossible, or if the real code rejects it.
 	// The search then discards the changes.
 	applyFunc func() bool
@@ -46,7 +46,7 @@ type possibleEvent struct {
 // ends early if that invariant is one of stopAt. tools lets a test plant a bug in the client that runs the operators'
 // commands, to show that the search finds it.
 //
-// Call it in a synctest bubble, where the clock stands still.
+// Call it in a synctest bubble, where the clock does not advance.
 func Search(w Scenario, tools TriageClientWrapper, stopAt ...Invariant) SearchResult {
 	m := newModel(w, tools)
 	events := slices.Concat(m.workerEvents(), m.providerEvents(), m.operatorEvents(), m.possibleBulkDecisions(),
@@ -93,8 +93,8 @@ func (m *model) tryEvent(from state, e possibleEvent) bool {
 		m.completedButUnpaid = false
 	}
 	if m.budgetUsed.decisions == m.scenario.Decisions {
-		// Forget the keys that an operator has prepared for a bulk command. No decision is left to run it, so they
-		// would only multiply the states.
+		// The decision budget is used up, so the bulk key list can never be run. Discard it to reduce the number of
+		// states.
 		m.list = bulkKeyList{}
 	}
 	m.passTime(betweenEvents)
@@ -107,8 +107,7 @@ type searchNode struct {
 	history *eventHistory
 }
 
-// An eventHistory is a linked list, so that the histories of all states share their beginnings.
-// Nil is the empty history.
+// An eventHistory is a linked list, so that histories can share a common prefix. Nil is the empty history.
 type eventHistory struct {
 	parent *eventHistory
 	last   string
@@ -124,7 +123,8 @@ func (h *eventHistory) events() []string {
 // visitedSet holds the costs at which each state was reached.
 type visitedSet map[stateHash][]searchBudgetUsed
 
-// add returns false if the state was reached before at no higher cost. That visit allows all that this one would.
+// add records a visit to s. It returns false if s was already reached at the same or a lower cost, because the earlier
+// visit covers every history that this one could lead to.
 func (v visitedSet) add(s *state) bool {
 	d := s.hash()
 	if slices.ContainsFunc(v[d], func(earlier searchBudgetUsed) bool { return earlier.within(s.budgetUsed) }) {

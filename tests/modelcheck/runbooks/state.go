@@ -9,38 +9,40 @@ import (
 )
 
 // A state is one node of the model checker's search: everything that is true about one idempotency key between two
-// events, such as deliveries and operators' commands. Beside the stored record, it holds what has really happened, so
-// that the invariants can compare the two.
+// events, such as deliveries and operators' commands. In addition to the stored record, it holds what has really
+// happened, so that the invariants can compare the two.
 //
 // Invariants:
 //   - A copy shares its records and slices with the original, so no event changes them in place.
-//   - Each field but budgetUsed and broken is a part of the hash.
+//   - Every field except budgetUsed and broken is included in the hash.
 type state struct {
 	record   *store.Record // never nil
 	provider providerState
 	list     bulkKeyList // the input of a bulk command; zero until an operator makes it
 	backup   storeBackup // zero before the backup, and after the restore
 	restored bool
-	// failureDeadLetter means that a dead letter waits from which an operator, after restoring a backup, would conclude
-	// that the operation has failed.
+	// failureDeadLetter means that there is a dead letter that an operator would take as proof of failure after a
+	// restore.
 	failureDeadLetter bool
 	// lostPaidRetry means that the restore has lost the retry of a single-call handler. The retry had sent a new
 	// idempotency key, and the provider had accepted its payment.
 	lostPaidRetry bool
-	// compensated means that an operator has undone its paid steps during the restore.
+	// compensated means that an operator reversed the paid steps during the restore.
 	compensated bool
 
 	outsidePayment externalPayment
-	// terminated means that an operator was told that it will never run, and that none has wanted a retry since.
+	// terminated means that an operator was told that the operation will never run, and no operator has requested a
+	// retry since.
 	terminated bool
-	// mayStillPay means that the last termination has warned the operator of that.
+	// mayStillPay means that the last terminate command warned that the operation may still pay.
 	mayStillPay bool
-	// completedButUnpaid means that the record says completed through no fault of claimonce: an operator has imported
-	// an unpaid key as done, or the provider has declined the payment later. It lasts while the record stays completed.
+	// completedButUnpaid means that the record is wrongly completed through no fault of claimonce: an operator imported
+	// an unpaid key as done, or the provider later declined the payment. It is reset when the record leaves the
+	// completed state.
 	completedButUnpaid bool
 
 	budgetUsed searchBudgetUsed
-	broken     []Invariant // by the last event
+	broken     []Invariant // the invariants that the last event violated
 }
 
 // An externalPayment is a payment that no record of this key knows about.
@@ -49,7 +51,7 @@ type externalPayment uint8
 const (
 	noOutsidePayment externalPayment = iota
 	byNewOrder                       // The customer has ordered again, under a new key.
-	byHand                           // An operator has paid the remaining steps, for example by cheque.
+	byHand                           // An operator has paid the remaining steps, for example by check.
 	byCorrection                     // An operator has sent a corrected request, under a new key.
 )
 
@@ -60,7 +62,7 @@ func (u searchBudgetUsed) within(limit searchBudgetUsed) bool {
 	return u.decisions <= limit.decisions && u.faults <= limit.faults
 }
 
-// passTime moves all stored times back, because the clock stands still during a search.
+// passTime simulates the passage of d by moving all timestamps back, because the clock is frozen during a search.
 func (s *state) passTime(d time.Duration) {
 	s.record = ageRecord(s.record, d)
 	if s.backup.record != nil {
@@ -89,7 +91,7 @@ func shiftTimesBack(d time.Duration, times ...*time.Time) {
 	}
 }
 
-// A stateHash identifies the states that behave alike. It leaves out random tokens, free text and exact times. With
+// A stateHash identifies a class of equivalent states. It leaves out random tokens, free text and exact times. With
 // them, every state would look new, and the search would never end.
 type stateHash [sha256.Size]byte
 
@@ -122,13 +124,13 @@ func (e *stateEncoder) writeRecord(r *store.Record, listedAt time.Time) {
 	e.writeNumbers(r.Downstream.VoidGeneration, r.Downstream.KeyEpoch, len(r.Steps))
 	e.writeStrings(string(r.UnknownEffect), string(r.ReasonCode), string(r.Recovery.HandlerKind), r.EndedBy)
 	e.writeBools(r.Imported, r.Result != nil, r.Retry.Restarts > 0, r.Reconcile.Owner != "", r.Reconcile.Voids)
-	e.writeBools(r.Attention.At.Equal(r.Lease.HeartbeatAt)) // A worker has given it back, and will try again.
+	e.writeBools(r.Attention.At.Equal(r.Lease.HeartbeatAt)) // A worker released the claim and will retry.
 	for _, step := range r.Steps {
 		e.writeStrings(step.Name, step.ProviderID, step.DeclineReason)
 		e.writeNumbers(int(step.State), step.Epoch)
 	}
 
-	// The rules compare these times with the clock. Leases are left out, because they end before the next event.
+	// The rules compare these times with the clock. Leases are left out, because they expire before the next event.
 	now := time.Now()
 	for _, t := range []time.Time{
 		r.Retry.FirstAttemptAt, r.Retry.UnavailableSince, r.Downstream.KeyExpiresAt, r.Attention.At, r.ExpiresAt,
@@ -141,7 +143,8 @@ func (e *stateEncoder) writeRecord(r *store.Record, listedAt time.Time) {
 		e.writeBools(searchableAt.After(now), !listedAt.IsZero() && searchableAt.After(listedAt))
 	}
 
-	// A bulk command skips a record that has changed since its list of keys was made, so only that order matters.
+	// A bulk command skips a record that has changed since its list of keys was made, so all that matters is whether
+	// each timestamp is later than the list.
 	for _, t := range []time.Time{r.DecidedAt, r.EndedAt, r.Lease.ClaimedAt, r.Lease.HeartbeatAt, r.Lease.LockedUntil} {
 		e.writeBools(!listedAt.IsZero() && t.After(listedAt))
 	}

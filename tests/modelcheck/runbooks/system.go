@@ -26,7 +26,7 @@ const (
 // TriageClientWrapper wraps the operators' client. A test uses it to plant a bug.
 type TriageClientWrapper func(*triage.Client) TriageClient
 
-// UnmodifiedClient is the [TriageClientWrapper] without a bug.
+// UnmodifiedClient is the [TriageClientWrapper] that returns the real client unchanged.
 func UnmodifiedClient(c *triage.Client) TriageClient { return c }
 
 // A TriageClient has the methods of [triage.Client] that a test can replace.
@@ -60,7 +60,7 @@ func newModel(w Scenario, tools TriageClientWrapper) *model {
 	m.wrappedClient = tools(m.client)
 
 	route := engine.Route{Recovery: engine.RecoveryPolicyOf(m.recovery()), DrainTimeout: time.Minute}
-	// A consumer.Call is one step with nothing after it. So a lookup that finds its payment may complete the record
+	// A consumer.Call is one step with nothing after it, so a lookup that finds its payment may complete the record
 	// without another run.
 	if w.Handler == Call {
 		route.CallOperation = operation
@@ -85,7 +85,8 @@ func (m *model) recovery() dedupe.Recovery {
 	}[m.scenario.Recovery]
 }
 
-// maxLatency passes between any two events, unless the provider's search is late.
+// maxLatency returns the recovery's maximum latency. Unless LateSearch is set, it is short enough to elapse between any
+// two events.
 func (m *model) maxLatency() time.Duration {
 	if m.scenario.LateSearch {
 		return searchDelay
@@ -93,12 +94,12 @@ func (m *model) maxLatency() time.Duration {
 	return time.Minute
 }
 
-// customerVisibleState is what the application shows to its customer.
+// customerVisibleState returns the state that the application shows to its customer.
 func (m *model) customerVisibleState() dedupe.State {
 	return must(dedupe.StatusOf[any](context.Background(), m.client.Dedupe, m.key)).State
 }
 
-// must stops the search at an error. The store never fails, so an error is a bug in the model or in the real code.
+// must panics if err is not nil. The store never fails, so an error is a bug in the model or in the real code.
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
@@ -106,7 +107,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// singleRecordStore is a store whose only record is that of a state.
+// singleRecordStore is a store that holds only the record of the current search state.
 type singleRecordStore struct{ *state }
 
 func (s singleRecordStore) Load(context.Context, store.Key) (store.Record, error) {
@@ -125,7 +126,7 @@ func (s singleRecordStore) CompareAndSwap(
 	return store.Record{}, nil
 }
 
-// Describe lists the record for every query, as an index that lags may do.
+// Describe provides a List function that returns the record for every query, as a stale index might.
 func (s singleRecordStore) Describe() store.Capabilities {
 	return store.Capabilities{List: func(context.Context, store.Query) (store.Page, error) {
 		return store.Page{Records: []store.Record{s.record.Clone()}}, nil
