@@ -22,8 +22,8 @@ import (
 
 var queues = flag.Uint64("queues", 20, "how many queues to draw")
 
-// A worker and a plain loop each get the same random queue, with the same failures. With -v, the log names each message
-// for which the loop does better.
+// The test runs a worker and a plain receive loop on the same randomly configured queue with the same failures. With
+// -v, it logs each message for which the plain loop has the better outcome.
 func TestNoMessageExpiresOnARandomQueue(t *testing.T) {
 	t.Parallel()
 	basetest.SkipIfShort(t)
@@ -61,7 +61,8 @@ func TestLambdaDeadLettersBeforeTheRetentionEnds(t *testing.T) {
 	})
 }
 
-// Two failing records and a healthy one share a Kafka key. The first leaves after 20 minutes, and the second gets 15.
+// Two failing records and a healthy one share a Kafka key. The first failing record is moved off the topic after 20
+// minutes and the second after another 15, so the healthy record runs after 35 minutes.
 func TestFailingRecordLeavesItsTopicAtHalfOfTheRetention(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -91,7 +92,7 @@ func TestFailingRecordLeavesItsTopicAtHalfOfTheRetention(t *testing.T) {
 	}
 }
 
-// A fate is how a message has ended. A greater one is better.
+// A fate is the final outcome of a message. The values are ordered from worst to best.
 type fate int
 
 const (
@@ -102,23 +103,24 @@ const (
 
 func (f fate) String() string { return [...]string{"lost", "dead-lettered", "done"}[f] }
 
-// A randomQueue is a queue, its worker's role and handler, and one failure for each of its messages.
+// A randomQueue is a generated test case: a queue's settings, the worker's permissions and recovery, and one failure
+// per message.
 type randomQueue struct {
 	harnessConfig
 
-	denied   bool          // The role allows nothing on the dead-letter queue.
+	denied   bool          // whether the worker's IAM role is denied all access to the dead-letter queue
 	backlog  time.Duration // how old the messages are when the consumer starts
 	recovery string
 	failures []failure
 }
 
-// A failure lasts from the sending of its message.
+// A failure describes which error a message fails with, and for how long after the message was sent.
 type failure struct {
 	kind  string
 	lasts time.Duration
 }
 
-// drawQueue uses the ranges of AWS, except where it says otherwise.
+// drawQueue generates a test case from seed. Unless noted otherwise, the settings cover the ranges that AWS allows:
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SetQueueAttributes.html
 func drawQueue(seed uint64) randomQueue {
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -137,10 +139,10 @@ func drawQueue(seed uint64) randomQueue {
 	if oneIn(10) {
 		q.retention = logUniform(2*3600, 14*secondsPerDay)
 	}
-	const maxTimeouts = 1000 // in one retention, because each costs three extensions
-	const minVisibility = 3  // With less, a worker refuses to start, and says which setting overrides it.
+	const maxTimeouts = 1000 // per retention period; capped because each costs three visibility extensions
+	const minVisibility = 3  // Below this, a worker refuses to start unless the timeout is overridden.
 	q.visibility = logUniform(max(q.retention/maxTimeouts, minVisibility), 12*3600)
-	oldest := q.retention * 92 / 100 // Nobody can save a message that expires before its first delivery.
+	oldest := q.retention * 92 / 100 // No consumer can save a message that expires before its first delivery.
 	if oneIn(3) {
 		q.delay = r.IntN(min(900, oldest) + 1)
 	}
@@ -163,15 +165,17 @@ func (q randomQueue) String() string {
 		q.recovery)
 }
 
-// canDeadLetterInTime is false without a dead-letter queue. It is also false if only SQS may move a message there, and
-// the deliveries that this takes would not fit into the end of the retention even without any wait.
+// canDeadLetterInTime reports whether a failing message can be dead-lettered before it expires. That requires a
+// dead-letter queue. If the worker is denied access to it, only SQS can move the message, so maxReceives back-to-back
+// deliveries must also fit into the last 5% of the retention period.
 func (q randomQueue) canDeadLetterInTime() bool {
-	const roundTrip = 10 * call // a receive, a denied send and a nack, with the waits for their batches
+	const roundTrip = 10 * call // a receive, a denied send and a nack, including batching delays
 	fits := time.Duration(q.maxReceives)*roundTrip < seconds(q.retention)/20
 	return !q.noDeadLetterQueue && (!q.denied || fits)
 }
 
-// play returns the fate of each message. On a FIFO queue, three share a group.
+// play runs the test case against the consumer launched by start and returns the outcome of each message. On a FIFO
+// queue, each message group has three messages.
 func (q randomQueue) play(t *testing.T, start func(*harness)) []fate {
 	t.Helper()
 	fates := make([]fate, len(q.failures))
@@ -227,7 +231,7 @@ func (q randomQueue) startWorker(w *harness) {
 	w.start(1, cfg)
 }
 
-// plainJob returns the settings of a job that may repeat.
+// plainJob returns the configuration for a job that is safe to run more than once.
 func (h *harness) plainJob() consumer.Config {
 	send := func(ctx context.Context, j job) error {
 		_, err := h.callProvider(ctx, "", j)

@@ -31,11 +31,11 @@ func ordinaryQueue(maxReceives int) harnessConfig {
 	return harnessConfig{visibility: sqsDefaultVisibility, maxReceives: maxReceives}
 }
 
-// A jobHandler is what [consumer.Call] takes.
+// A jobHandler is the function passed to [consumer.Call].
 type jobHandler = func(ctx context.Context, key string, j job) (string, error)
 
-// startPlainLoop starts n goroutines that each receive one message at a time.
-// They delete it after a success, and otherwise leave it alone.
+// startPlainLoop starts n goroutines that each receive one message at a time, delete it if handle succeeds, and
+// otherwise leave it to be redelivered.
 func (h *harness) startPlainLoop(n int, handle jobHandler) {
 	in := &awssqs.ReceiveMessageInput{QueueUrl: &h.url, WaitTimeSeconds: 20}
 	for range n {
@@ -50,7 +50,7 @@ func (h *harness) startPlainLoop(n int, handle jobHandler) {
 					must(0, json.Unmarshal([]byte(*m.Body), &j))
 					if _, err := handle(h.ctx, strconv.Itoa(j.N), j); err == nil {
 						done := &awssqs.DeleteMessageInput{QueueUrl: &h.url, ReceiptHandle: m.ReceiptHandle}
-						_, _ = h.queues.DeleteMessage(h.ctx, done) // It fails only when the case has ended.
+						_, _ = h.queues.DeleteMessage(h.ctx, done) // This fails only once the test is over.
 					}
 				}
 			}
@@ -58,13 +58,14 @@ func (h *harness) startPlainLoop(n int, handle jobHandler) {
 	}
 }
 
-// A failingBank has an outage of 60 % 503s, 20 % resets and 20 % timeouts. One in five resets and timeouts has paid.
-// Its search is down for as long. The harness's lock guards its maps.
+// A failingBank simulates an outage in which 60% of requests get a 503, 20% a connection reset and 20% a timeout. For
+// one in five resets and timeouts, the payment goes through anyway. The bank's search is also down during the outage.
+// The maps are guarded by the harness's lock.
 type failingBank struct {
 	h        *harness
 	end      time.Duration
-	luck     map[int]*rand.Rand // by job, so that the order of goroutines changes no response
-	payments map[string]int     // by key
+	luck     map[int]*rand.Rand // one per job, so that responses don't depend on goroutine scheduling
+	payments map[string]int     // number of payments per idempotency key
 }
 
 func (h *harness) bankDownUntil(end time.Duration) *failingBank {
@@ -113,15 +114,16 @@ func (b *failingBank) sendRefunds() {
 
 func (h *harness) awaitEmptyQueue() { h.until(func() bool { return h.left() == 0 }) }
 
-// At a limit of 3, the waits add up to at least 150 s, and from 5 on to 42 minutes. With the shortest backoff each
-// time, 50 attempts would last only 3.5 hours. But their mean is 5.2 hours, with a standard deviation of 9 minutes.
+// The retry delays add up to at least 150 s with a maxReceiveCount of 3, and to at least 42 minutes with 5 or more. If
+// every backoff were as short as possible, 50 attempts would last only 3.5 hours, but on average they last 5.2 hours,
+// with a standard deviation of 9 minutes.
 func TestRetriesOutlastAnOutageOnAnOrdinaryQueue(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name string
 		harnessConfig
 		lasts   time.Duration
-		minutes float64 // the longest wait, and a margin
+		minutes float64 // the longest retry delay plus a margin
 	}{
 		{"40 s, 3 receives", ordinaryQueue(3), 40 * time.Second, 3},
 		{"30 minutes, 5 receives", ordinaryQueue(5), 30 * time.Minute, 37},
@@ -153,7 +155,8 @@ func TestRetriesOutlastAnOutageOnAnOrdinaryQueue(t *testing.T) {
 	}
 }
 
-// The default of 50 attempts lasts less than seven hours, and here nobody could redrive a job after that.
+// The default 50 attempts last less than seven hours. Retries must continue beyond that, because without a dead-letter
+// queue the job could never be redriven.
 func TestJobWithoutADeadLetterQueueOutlastsAnOutageOfEightHours(t *testing.T) {
 	t.Parallel()
 	const jobs, lasts = 5, 8 * time.Hour
@@ -207,7 +210,8 @@ func TestLookupOutlastsAnOutageOfItsSearch(t *testing.T) {
 	})
 }
 
-// completed counts the records of completed jobs. A lookup can complete one without a run of its handler.
+// completed counts the completed jobs by reading their records, because a lookup can complete a job without running its
+// handler.
 func (h *harness) completed() (n int) {
 	for i := range h.added {
 		key := store.Key{Operation: operation, ID: strconv.Itoa(i)}
@@ -218,7 +222,7 @@ func (h *harness) completed() (n int) {
 	return n
 }
 
-// A healthy message arrives each minute, while the poison goes through its first four deliveries.
+// A healthy message arrives every minute while the poison messages go through their first four deliveries.
 func TestHealthyWorkPassesAFloodOfPoison(t *testing.T) {
 	t.Parallel()
 	const title, healthy = "healthy work beside 5,000 poison messages, 5 receives", 15
@@ -245,7 +249,7 @@ func TestHealthyWorkPassesAFloodOfPoison(t *testing.T) {
 	})
 }
 
-// failKind makes each call for that kind of job end in an ordinary error.
+// failKind makes every provider call for the given kind of job fail with an unclassified error.
 func (h *harness) failKind(kind string) {
 	h.providerErr = func(j job) error {
 		if j.Kind == kind {
@@ -256,7 +260,8 @@ func (h *harness) failKind(kind string) {
 	h.slowOutage(payment)
 }
 
-// A deploy every 20 s meets last deliveries that run, that wait for a handler, and that a worker's last poll brings.
+// Deploying every 20 s interrupts messages at every stage of their final delivery: while they are running, while they
+// are waiting for a handler, and as they arrive in a worker's last poll.
 func TestDeadLettersHaveAReasonDespiteDeploys(t *testing.T) {
 	t.Parallel()
 	const n, lasts = 200, 10 * time.Minute

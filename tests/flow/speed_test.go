@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// At the limit, each handler that a group can use is always busy with a job and its two writes.
+// Throughput is measured against the theoretical maximum, at which every usable handler (at most one per message group)
+// is always busy with a job or its two store writes.
 func TestBacklogKeepsHandlersBusy(t *testing.T) {
 	t.Parallel()
 	const quick = 50 * time.Millisecond
@@ -45,11 +46,12 @@ func TestBacklogKeepsHandlersBusy(t *testing.T) {
 	}
 }
 
-// On AWS, SQS is slower than DynamoDB. Receives and acks must then overlap with many quick jobs.
+// On AWS, SQS is slower than DynamoDB, so the handlers stay busy only if each receive and ack overlaps with many fast
+// jobs.
 func TestEmptyHandlersReachTheLimitOfTheirTwoWrites(t *testing.T) {
 	t.Parallel()
 	const sqsCall, write = 20 * time.Millisecond, 5 * time.Millisecond
-	// The result varies with the order of goroutines. With a short backlog, it can miss the target by chance.
+	// The result depends on goroutine scheduling, so a shorter backlog could miss the target by chance.
 	const n = 12800
 	for _, workers := range []int{16, 64} {
 		withHarness(t, harnessConfig{heavy: workers > 16}, func(w *harness) {
@@ -67,7 +69,7 @@ func TestEmptyHandlersReachTheLimitOfTheirTwoWrites(t *testing.T) {
 	}
 }
 
-// busy returns the average number of busy handlers. It leaves out the start and the end of the backlog.
+// busy returns the average number of busy handlers, ignoring the ramp-up and the tail of the backlog.
 func (h *harness) busy(write time.Duration) float64 {
 	middle := h.runs[len(h.runs)*2/10 : len(h.runs)*7/10+1]
 	var needed time.Duration
@@ -77,7 +79,8 @@ func (h *harness) busy(write time.Duration) float64 {
 	return needed.Seconds() / middle[len(middle)-1].ended.Sub(middle[0].ended).Seconds()
 }
 
-// Each process has one handler. A process that has just run quick jobs expects more of them.
+// Each process has one handler. The hard case is a process that has just run fast jobs, because it expects more of them
+// and may prefetch long ones.
 func TestLongJobsSpreadOverProcesses(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -105,7 +108,7 @@ func TestLongJobsSpreadOverProcesses(t *testing.T) {
 	}
 }
 
-// One job in twenty takes a minute, on four processes with four handlers each.
+// Four processes with four handlers each run a workload in which one job in twenty takes a minute.
 func TestQuickJobsDoNotWaitBehindSlowOnes(t *testing.T) {
 	t.Parallel()
 	mixed := func(r *rand.Rand) time.Duration {
@@ -130,7 +133,8 @@ func TestQuickJobsDoNotWaitBehindSlowOnes(t *testing.T) {
 	}
 }
 
-// centralQueue returns the waits if each job, in the order of arrival, gets the first free handler of any process.
+// centralQueue returns how long each job would wait with an ideal central queue, which assigns jobs in order of arrival
+// to the first free handler in any process.
 func centralQueue(jobs []job, handlers int) (waits []time.Duration) {
 	free := make([]time.Duration, handlers)
 	for _, j := range jobs {
@@ -158,8 +162,9 @@ func TestKafkaBacklogKeepsHandlersBusy(t *testing.T) {
 	})
 }
 
-// A message that moves to the retry topic loses its place, so an outage must move none.
-// More keys wait than the worker has capacity for, and each key's second message is already in the topic.
+// Moving a message to the retry topic lets later messages with the same key overtake it, so no message may be moved
+// during an outage. In this test, more keys are waiting than the worker can hold, and each key's second message is
+// already in the topic.
 func TestRetryTopicKeepsTheOrderInAnOutage(t *testing.T) {
 	t.Parallel()
 	const n, keys, lasts = 7200, 3600, time.Minute
@@ -192,7 +197,7 @@ func TestRetryTopicKeepsTheOrderInAnOutage(t *testing.T) {
 	}
 }
 
-// overtaken counts the jobs that ended after a later job of their group.
+// overtaken counts the jobs that finished after a later job in the same group.
 func (h *harness) overtaken() (n int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

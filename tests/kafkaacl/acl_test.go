@@ -66,7 +66,7 @@ func TestTheACLsOfTheGuideAreEnough(t *testing.T) {
 	wantAbsent(t, s.log.String(), "AUTHORIZATION", "DESCRIBE_CONFIGS")
 }
 
-// A shop has a table, a worker and the built command line.
+// A shop adds a DynamoDB table, a worker and the compiled CLI to a Kafka cluster.
 type shop struct {
 	*cluster
 
@@ -89,7 +89,7 @@ func newShop(t *testing.T) *shop {
 	t.Setenv("XDG_STATE_HOME", t.TempDir())
 	mustRun(t, s.program, "table", "create")
 
-	// If this test runs under nohup, its commands must not inherit that.
+	// Install a SIGHUP handler so that, under nohup, child processes do not start with the signal ignored.
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	t.Cleanup(func() { signal.Stop(hangups) })
@@ -151,7 +151,8 @@ func (s *shop) run(user, line string, wantCode int, wantTexts ...string) string 
 	return string(out)
 }
 
-// pollInConsole holds the dead letter while meanwhile runs. Then its terminal hangs up, which must release it.
+// pollInConsole polls for the dead letter in the console and calls meanwhile while the console holds it. It then sends
+// the console SIGHUP, which must release the dead letter.
 func (s *shop) pollInConsole(user string, meanwhile func()) {
 	s.t.Helper()
 	console := subprocess.StartInTest(s.t, s.command(user, "console --decide --group "+s.group))

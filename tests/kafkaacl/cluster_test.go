@@ -23,7 +23,8 @@ import (
 
 const password = "test-password"
 
-// A cluster has new topics and three users. The operator has a certificate, and the worker and the viewer use SCRAM.
+// A cluster is a Kafka cluster with fresh topics and three users. The operator authenticates with a client certificate,
+// and the worker and the viewer use SCRAM.
 type cluster struct {
 	t     *testing.T
 	admin *kadm.Client
@@ -50,7 +51,7 @@ func newCluster(t *testing.T) *cluster {
 	}
 	c.grantACLsOfTheGuide()
 
-	// A broker applies changes in order. Once it has the topics, it also has the users and their ACLs.
+	// A broker applies changes in order, so once the topics are visible, the users and their ACLs are too.
 	topics := []string{c.topic, c.deadLetters, c.retries}
 	created, err := admin.CreateTopics(t.Context(), 1, 1, nil, topics...)
 	basetest.Must(t, err)

@@ -1,5 +1,5 @@
-// Package kafkaacl runs a worker and the command line on Apache Kafka with TLS, under exactly the ACLs that
-// docs/kafka.md lists.
+// Package kafkaacl tests a worker and the CLI against Apache Kafka with TLS, using exactly the ACLs listed in
+// docs/kafka.md.
 //
 //	eval "$(bash tests/tools/kafka/kafka.sh up --tls)"
 //	go test -tags integration ./tests/kafkaacl

@@ -8,22 +8,24 @@ import (
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 
-var engineFaults = basetest.UsualOrExhaustive(2, 3) // at a time
+var engineFaults = basetest.UsualOrExhaustive(2, 3) // maximum number of faults per run
 
-// bounds returns the scenarios in which a row is searched.
+// bounds returns the scenarios to search for r.
 func bounds(r row) []modelcheck.Scenario {
 	if basetest.Exhaustive {
 		return largeScenarios(r)
 	}
 	w := small(r.mode, r.providerKind)
-	// The race detector makes a search twenty times slower, and has nothing to find in one goroutine.
+	// Shrink the search under the race detector, which makes it twenty times slower and can find nothing in a single
+	// goroutine.
 	if r.breaks == 0 && (basetest.Race || testing.Short()) {
 		w.LostCalls = 0
 	}
 	return append(r.smallPayout(), r.scenario(w))
 }
 
-// withOtherHandlers repeats a scenario with a second kind of handler, if the rules treat the two kinds differently.
+// withOtherHandlers adds a copy of each scenario with a second kind of handler, wherever the rules treat the two kinds
+// differently.
 func withOtherHandlers(scenarios []modelcheck.Scenario) []modelcheck.Scenario {
 	for _, w := range scenarios {
 		switch {
@@ -41,7 +43,8 @@ func withOtherHandlers(scenarios []modelcheck.Scenario) []modelcheck.Scenario {
 	return scenarios
 }
 
-// smallPayout is the payout that go test tries, in one row each for SameKey, Lookup, Void and AtMostOnce.
+// smallPayout returns the payout scenario for a regular test run. Only four rows, selected by name, have one: a row
+// each for SameKey, Lookup, Void and AtMostOnce.
 func (r row) smallPayout() []modelcheck.Scenario {
 	switch r.name {
 	case "rerun, recognizes", "rerun_unless_started, plain, looks up, timing holds", "rerun_unless_started, voids",
@@ -52,8 +55,8 @@ func (r row) smallPayout() []modelcheck.Scenario {
 	return nil
 }
 
-// largeScenarios are three scenarios for each row. All faults in one would be billions of states, and would mostly
-// repeat these.
+// largeScenarios returns the scenarios for an exhaustive run of r. It splits the faults across three scenarios, because
+// combining them would produce billions of states and add little coverage.
 func largeScenarios(r row) []modelcheck.Scenario {
 	crowd := modelcheck.Scenario{
 		Workers: 3, Deliveries: 2, Attempts: 2, Crashes: 1, LostCalls: 1, BadRequests: 1, Reconcilers: 1,
@@ -62,7 +65,7 @@ func largeScenarios(r row) []modelcheck.Scenario {
 	errs, life := crowd, crowd
 	crowd.FastOnes = true
 	errs.Errors = 1
-	// A long life, in which operators and a second reconciler take part.
+	// This scenario covers a long-lived record and adds an operator and a second reconciler.
 	life.Workers, life.BadRequests, life.Reconcilers, life.Reconciliations, life.OperatorActions, life.Windows = 2, 0,
 		2, 2, 1, 1
 	if r.breaks != 0 {
@@ -71,7 +74,8 @@ func largeScenarios(r row) []modelcheck.Scenario {
 	return append(payouts(r), r.scenario(crowd), r.scenario(errs), r.withOperators(life))
 }
 
-// payouts are three more scenarios for each row that protects steps: rival workers, a failing store, and operators.
+// payouts returns three payout scenarios, which cover competing workers, store failures and operator actions. It
+// returns nil if r does not protect steps from being repeated.
 func payouts(r row) []modelcheck.Scenario {
 	if r.beside&modelcheck.EffectAtMostOnce != 0 || r.providerKind == modelcheck.Transaction {
 		return nil

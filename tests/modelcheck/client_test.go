@@ -24,13 +24,14 @@ import (
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 
-// maxLatency is how long a reconciler waits: longer than any time-out here.
+// maxLatency is how long a reconciler waits before a lookup. It exceeds every timeout in these tests.
 const maxLatency = time.Minute
 
 var key = store.Key{Tenant: "t", Operation: "refund", ID: "k"}
 
-// TestClientUnderEveryFault drives the real client, not a model of it: one operation, and fault at any of its calls,
-// in every combination. However it goes, the operation takes effect once, and its record says so in the end.
+// TestClientUnderEveryFault runs one operation on the real client rather than a model, and injects every combination of
+// faults into its calls, up to a limit. In every case, the operation must take effect exactly once and its record must
+// end up completed.
 func TestClientUnderEveryFault(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -47,7 +48,7 @@ func TestClientUnderEveryFault(t *testing.T) {
 	} {
 		for _, s := range []script{oneStep, twoSteps, declinedTransfer} {
 			maxFaults := engineFaults
-			if s != oneStep { // A payout has more calls, so each further fault costs more.
+			if s != oneStep { // A payout makes more calls, so each additional fault adds many more runs.
 				maxFaults--
 			}
 			runs := everyScript(maxFaults, func(c *chooser) bool {
@@ -106,7 +107,7 @@ func (l *life) newClient(p *process) *dedupe.Client {
 	return engine.WrapOpaque[dedupe.Client](with)
 }
 
-// lead delivers the message until the operation is done, as a queue does.
+// lead acts as the queue, redelivering the message until the operation completes.
 func (l *life) lead() {
 	for range 12 {
 		l.deliver()
@@ -121,7 +122,7 @@ func (l *life) lead() {
 
 // deliver gives the message to a new process.
 func (l *life) deliver() {
-	if l.depth == 2 { // a third worker meets two that stand still; more would only repeat that
+	if l.depth == 2 { // Two workers are already paused, and nesting deeper would only repeat the same cases.
 		return
 	}
 	l.depth++
@@ -145,7 +146,7 @@ func (l *life) deliver() {
 	})
 }
 
-// A script says which steps the real client's handler has, and how the bank responds.
+// A script determines which steps the handler runs and how the bank responds.
 type script string
 
 const (
@@ -154,7 +155,7 @@ const (
 	declinedTransfer script = "a declined payout"
 )
 
-// effects returns how often each step must take effect.
+// effects returns how many times each step must take effect.
 func (s script) effects() map[string]int {
 	return map[script]map[string]int{
 		oneStep:          {key.Operation: 1},
@@ -188,7 +189,8 @@ func (l *life) request(p *process, step, key string) error {
 	if !p.reaches() {
 		return errCut
 	}
-	// the last one is not for a plain provider: nothing is promised there of a pause after the last check
+	// The last choice is a pause after the final lease check. Skip it if the provider ignores keys, because nothing is
+	// guaranteed in that case.
 	resolutions := 5
 	if l.providerKind == modelcheck.IgnoresKeys {
 		resolutions = 4
@@ -223,7 +225,7 @@ func (l *life) pay(p *process, step, key string) error {
 	return nil
 }
 
-// reconcile resolves an unknown record by looking at the provider.
+// reconcile resolves an unknown record by checking whether the provider executed the interrupted step.
 func (l *life) reconcile() {
 	ctx := context.Background()
 	eng := dedupetest.EngineOf(l.newClient(&process{life: l, name: "reconciler", end: func() {}}))
@@ -244,10 +246,10 @@ func (l *life) reconcile() {
 	if resolution.StepTookEffect && rules.IsSingleStepOperation(&c.Record) {
 		resolution = rules.Resolve{To: store.StateCompleted, Result: &store.Result{Status: 200}}
 	}
-	_, _ = c.Resolve(ctx, resolution) // a conflict is a resolution that came too late
+	_, _ = c.Resolve(ctx, resolution) // A conflict only means that the resolution came too late.
 }
 
-// confirmDecline is the operator who decides if the bank has declined a step that is in doubt.
+// confirmDecline acts as the operator who must resolve the record when the bank declines a step that is in doubt.
 func (l *life) confirmDecline() {
 	ctx := context.Background()
 	rec, _ := l.store.Load(ctx, key)
@@ -259,7 +261,7 @@ func (l *life) confirmDecline() {
 
 var errCut = errors.New("connection reset")
 
-// A singleRecordStore is what a store must be and no more.
+// A singleRecordStore is a minimal store that holds one record.
 type singleRecordStore struct {
 	mu  sync.Mutex
 	rec store.Record
@@ -285,18 +287,19 @@ func (r *singleRecordStore) CompareAndSwap(
 	return next.Clone(), nil
 }
 
-// A process is a worker with the real client, and with fault at each of its calls.
+// A process is a worker that runs the real client. It wraps the store so that faults can be injected into its calls.
 type process struct {
 	life *life
 	name string
 
 	mu     sync.Mutex
-	paused bool // or dead: nothing that it does arrives
+	paused bool // while set, calls reach neither the store nor the provider; always set if dead
 	dead   bool
 	end    context.CancelFunc
 }
 
-// dies ends all that it tries, as a process that is gone does; the client's own patience ends a while after.
+// dies simulates a crash: it cancels the process's context and makes all its later calls fail. The client may keep
+// retrying for a while before it gives up.
 func (p *process) dies() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -325,15 +328,15 @@ func (p *process) Load(ctx context.Context, key store.Key) (store.Record, error)
 	return p.life.store.Load(ctx, key)
 }
 
-// What can happen to a write, beside nothing.
+// The faults that can be injected into a write. Zero means no fault.
 const (
 	responseLost = iota + 1
 	neverSent
-	stoppedBefore // the process stands still until its lease is over for all
+	stoppedBefore // the process pauses until its lease has expired on every clock
 	stoppedAfter
-	othersBefore // another delivery comes, and what it can do it does
+	othersBefore // another worker receives the message and gets as far as it can
 	othersAfter
-	lookupBefore // long after, a reconciler resolves what is unknown or abandoned
+	lookupBefore // the process pauses long enough for a reconciler to resolve the record
 	lookupAfter
 	diesBefore
 	diesAfter
@@ -347,7 +350,7 @@ func (p *process) CompareAndSwap(
 		return store.Record{}, errCut
 	}
 	fault := 0
-	if !p.life.renews(next) { // whose order among the others' calls is nobody's choice
+	if !p.life.renews(next) { // Skip renewals, because the test cannot control their order relative to other calls.
 		fault = p.life.choice.pick(faultKinds)
 	}
 	switch fault {
@@ -381,7 +384,7 @@ func (p *process) CompareAndSwap(
 	return current, err
 }
 
-// standsStill is a process that is stopped while the world goes on.
+// standsStill pauses the process while, depending on fault, time passes or other processes run.
 func (p *process) standsStill(fault int) {
 	p.pause(true)
 	defer p.pause(false)
@@ -399,7 +402,7 @@ func (p *process) standsStill(fault int) {
 	p.life.say(p, "goes on")
 }
 
-// renews reports whether the write is a renewal: it begins no step, and records no outcome.
+// renews reports whether the write is only a lease renewal, that is, it neither starts a step nor records an outcome.
 func (l *life) renews(next store.Record) bool {
 	now, _ := l.store.Load(context.Background(), next.Key)
 	begins := slices.ContainsFunc(next.Steps, func(m store.Step) bool {
@@ -415,7 +418,7 @@ func (l *life) say(p *process, what string) {
 	fmt.Fprintf(&l.log, "%9s  %s %s\n", time.Since(l.began).Round(time.Second), p.name, what)
 }
 
-// A life is that of one operation.
+// A life holds the state of one simulated operation, from its first delivery to its completion.
 type life struct {
 	mode         store.RecoveryMode
 	providerKind modelcheck.ProviderKind
@@ -430,12 +433,12 @@ type life struct {
 	workers int
 	depth   int
 	known   map[string]bool // keys that were executed
-	void    map[string]bool // and those that never will be
-	effects map[string]int  // by step
+	void    map[string]bool // keys that were voided and will never be executed
+	effects map[string]int  // number of effects per step
 }
 
-// A chooser decides at each call which fault happens. It follows a script, and chooses 0, no fault, after its end.
-// So the scripts with up to n choices other than 0 cover everything that n faults can do.
+// A chooser decides which fault to inject at each call. It follows a script and chooses 0 (no fault) once the script
+// runs out, so the scripts with up to n nonzero choices cover every combination of up to n faults.
 type chooser struct {
 	script []int
 	asked  []int // how many options each choice had
@@ -444,14 +447,16 @@ type chooser struct {
 func (c *chooser) pick(resolutions int) int {
 	n := len(c.asked)
 	c.asked = append(c.asked, resolutions)
-	// The client's pauses are random, so that the same place can hold another choice.
+	// The client's delays are random, so this position may belong to a different call, with fewer options, than in an
+	// earlier run.
 	if n < len(c.script) && c.script[n] < resolutions {
 		return c.script[n]
 	}
 	return 0
 }
 
-// everyScript runs all scripts with up to maxFaults faults, until run returns false. It counts the runs.
+// everyScript calls run for every script with up to maxFaults faults, stopping early if run returns false. It returns
+// the number of runs.
 func everyScript(maxFaults int, run func(*chooser) bool) (runs int) {
 	goesOn := true
 	var extend func(script []int, left int)
@@ -462,7 +467,7 @@ func everyScript(maxFaults int, run func(*chooser) bool) (runs int) {
 		if left == 0 {
 			return
 		}
-		for at := len(script); at < len(c.asked); at++ { // later than the last fault, so that each script comes once
+		for at := len(script); at < len(c.asked); at++ { // Add faults only after the last one, to avoid duplicates.
 			for resolution := 1; goesOn && resolution < c.asked[at]; resolution++ {
 				next := make([]int, at+1)
 				copy(next, script)

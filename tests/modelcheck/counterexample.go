@@ -8,12 +8,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// When the model checker finds a broken invariant, such as a double payment, this file tells a developer how it
-// happened. It repeats the breadth-first search with a link from each state to its parent, and prints one line per
+// When the model checker finds an invariant violation, such as a double payment, the code in this file explains how it
+// happened. It repeats the breadth-first search, this time linking each state to its parent, and prints one line per
 // move.
 
-// Counterexample describes the shortest path that breaks any invariant in p, and counts its moves.
-// It returns "" if none exists. step is the transition function of the state machine under test.
+// Counterexample returns a description of the shortest path that violates any invariant in p, and the number of moves
+// in that path. It returns "" if there is no such path. step is the transition function of the state machine under
+// test.
 func Counterexample(w Scenario, step ApplyFunc, p Invariant) (story string, steps int) {
 	m := newModel(w, step)
 	type node struct {
@@ -33,7 +34,7 @@ func Counterexample(w Scenario, step ApplyFunc, p Invariant) (story string, step
 		}
 		nodes = append(nodes, node{s, at})
 		if last < 0 && (d.broken|m.violations(&s))&p != 0 {
-			last = int32(len(nodes) - 1) //nolint:gosec // memory ends before
+			last = int32(len(nodes) - 1) //nolint:gosec // Memory would run out before this overflows.
 		}
 	}
 	for ; int(at) < len(nodes) && last < 0; at++ {
@@ -50,7 +51,8 @@ func Counterexample(w Scenario, step ApplyFunc, p Invariant) (story string, step
 	return m.describePath(way, p), len(way) - 1
 }
 
-// describePath replays a path. It tracks the workers' names, because each state sorts its workers.
+// describePath replays a path and describes each move. It gives the workers stable numbers, because sorting changes
+// their indexes from one state to the next.
 func (m *model) describePath(way []worldState, p Invariant) string {
 	var b strings.Builder
 	names, named := [3]int{}, 0
@@ -67,7 +69,7 @@ func (m *model) describePath(way []worldState, p Invariant) string {
 			}
 		}
 		m.emitSuccessorStates(&s)
-		if did.actor >= 0 && names[did.actor] == 0 { // the first to act is worker 1
+		if did.actor >= 0 && names[did.actor] == 0 { // Workers are numbered in the order in which they first act.
 			named++
 			names[did.actor] = named
 		}
@@ -86,14 +88,14 @@ func (m *model) describePath(way []worldState, p Invariant) string {
 func (m *model) describeMove(d move, names [3]int, before, after *worldState) string {
 	who := [...]string{"", "time: ", "network: ", "provider: ", "reconciler: ", "operator: ", "store: "}
 	var text string
-	// An actor is a worker's index, or a negative constant in the order of who.
+	// d.actor is either a worker's index or a negated index into who.
 	if d.actor >= 0 {
 		text = fmt.Sprintf("worker %d ", names[d.actor])
 	} else {
 		text = who[-d.actor]
 	}
 	text += d.description
-	if d.verb != nothing { // The move has sent an event to the state machine.
+	if d.verb != nothing { // The move sent an event to the state machine.
 		if d.description != "" {
 			text += ": "
 		}
@@ -106,7 +108,7 @@ func (m *model) describeMove(d move, names [3]int, before, after *worldState) st
 		text += "  [" + m.recordOf(after).String() + "]"
 	}
 	parts := []string{text}
-	for step := range renamed { // each provider call of the handler; renamed is the stepID after the last one
+	for step := range renamed { // Visit the real steps, whose IDs are all below renamed.
 		if n := after.bank[step].effects; n > before.bank[step].effects {
 			parts = append(parts, fmt.Sprintf("(effect %d of %v)", n, step))
 		}
@@ -114,9 +116,9 @@ func (m *model) describeMove(d move, names [3]int, before, after *worldState) st
 	return strings.Join(parts, "  ")
 }
 
-// String describes the record for a counterexample. "listed" means flagged for a reconciler or an operator. The
-// generation rises when a reconciler has the provider block the earlier idempotency keys.
-// "doubt" says whether an earlier attempt may have had an effect beyond its completed provider calls.
+// String describes the record for a counterexample. In the output, "listed" means that the record is flagged for a
+// reconciler or an operator, and "doubt" shows whether an earlier attempt may have had an effect beyond its completed
+// steps. The generation increases when a reconciler asks the provider to void the earlier idempotency keys.
 func (r abstractRecord) String() string {
 	text := r.state.String()
 	add := func(yes bool, word string) {

@@ -13,23 +13,23 @@ import (
 // a claim, does to an idempotency record. It builds the real event for each of the model's event kinds (verbs), and
 // caches the decisions. A record's shape is the record without the details that no rule reads.
 //
-// Each claim stores a token, which makes its worker the record's owner. Shapes omit it: the caller's token is always
-// mine, and the record gets mine or theirs, depending on whether the caller is to be the owner. A worker's write also
-// carries its progress: which step it has reached, and how that has ended.
+// Each claim stores a token that identifies its worker as the record's owner. Shapes omit this token. Instead, the
+// caller always uses the token "mine", and the record is rebuilt with "mine" if the caller owns it and "theirs"
+// otherwise. A worker's write also carries its progress: the step that it has reached and that step's outcome.
 
 // An ApplyFunc is [rules.Rules.Apply], or a faulty variant that the search must catch.
 type ApplyFunc func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision
 
-// A decisionCache numbers the shapes of records (see abstractRecord) and caches Apply's decisions about them. Apply is
-// pure, so one call per case is enough. That makes millions of states cheap.
+// A decisionCache assigns an ID to each record shape (see abstractRecord) and caches Apply's decisions for it. Because
+// Apply is pure, each input needs to be evaluated only once, which makes it cheap to explore millions of states.
 //
-// shapes, decisions, shapesAfterJump and strandings are indexed by a shape's number, and grow together. Number 0 is the
-// absent record. No entry changes once it is known. strandings says whether a record would stay unfinished without
-// anybody noticing.
+// The slices shapes, decisions, shapesAfterJump and strandings are indexed by shape ID and always have the same length.
+// ID 0 is the absent record. Entries never change once computed. strandings caches whether a record would stay
+// unfinished without anyone noticing.
 type decisionCache struct {
 	apply  ApplyFunc
 	rules  rules.Rules
-	claim  rules.Claim // of every worker
+	claim  rules.Claim // the claim event that all workers send
 	events [stepReportCount][verbs]rules.Event
 
 	ids             map[abstractRecord]uint16
@@ -39,7 +39,7 @@ type decisionCache struct {
 	strandings      []cachedStuckVerdict
 }
 
-// A ruleDecision is what an event does to a shape.
+// A ruleDecision is the result of applying an event to an abstract record.
 type ruleDecision struct {
 	known   bool
 	write   bool
@@ -50,7 +50,7 @@ type ruleDecision struct {
 	broken  Invariant
 }
 
-// An ownerAfterWrite says who owns the record after a write.
+// An ownerAfterWrite identifies who owns the record after a write.
 type ownerAfterWrite uint8
 
 const (
@@ -59,15 +59,15 @@ const (
 	ownedByNobody
 )
 
-const nobody = "nobody" // the token that an operator's decision leaves
+const nobody = "nobody" // the owner token stored by an operator's decision
 
 // A clockSkew is how far the caller's clock is ahead.
 type clockSkew uint8
 
 const (
 	noSkew clockSkew = iota
-	fast             // by the most that the rules tolerate, maxClockSkew
-	farOff           // by far more
+	fast             // ahead by maxClockSkew, the most that the rules tolerate
+	farOff           // ahead by far more than maxClockSkew
 	skews
 )
 
@@ -75,8 +75,8 @@ func (s clockSkew) duration() time.Duration {
 	return [skews]time.Duration{0, maxClockSkew, 4 * tick}[s]
 }
 
-// newDecisionCache makes all workers claim the same request from the same queue. So no claim is a reused key, and no
-// reconciler is turned away because the record belongs to another queue (ReconcileGroup).
+// newDecisionCache returns a cache in which all workers claim the same request from the same queue. As a result, no
+// claim is rejected as a reused key, and no reconciler is rejected for having the wrong ReconcileGroup.
 func newDecisionCache(step ApplyFunc, r rules.Rules, claim rules.Claim) *decisionCache {
 	claim.Owner = mine
 	claim.Fingerprint = request
@@ -86,13 +86,13 @@ func newDecisionCache(step ApplyFunc, r rules.Rules, claim rules.Claim) *decisio
 	return b
 }
 
-// absent is the id of the missing record.
+// absent is the ID that represents a missing record.
 const absent = 0
 
-// internRecord returns the shape's number, and assigns one if the shape is new.
+// internRecord returns the ID of s, assigning one if s has not been seen before.
 func (dc *decisionCache) internRecord(s abstractRecord) uint16 {
-	// The first attempt's time tells when the provider may forget an idempotency key. Only SameKey sets that TTL.
-	// Without it, dropping the time merges shapes that behave alike.
+	// The time of the first attempt determines when the provider may forget an idempotency key, so it matters only with
+	// a key TTL, which only SameKey sets. Otherwise, drop it so that equivalent records share an ID.
 	if dc.rules.DownstreamKeyTTL == 0 {
 		s.firstAttempt = unset
 		s = s.normalized()
@@ -102,7 +102,7 @@ func (dc *decisionCache) internRecord(s abstractRecord) uint16 {
 		if len(dc.shapes) > math.MaxUint16 {
 			panic("modelcheck: too many shapes of records; bound what counts up")
 		}
-		id = uint16(len(dc.shapes)) //nolint:gosec // see above
+		id = uint16(len(dc.shapes)) //nolint:gosec // The range is checked above.
 		dc.ids[s] = id
 		dc.shapes = append(dc.shapes, s)
 		dc.decisions = append(dc.decisions, [stepReportCount][]ruleDecision{})
@@ -112,16 +112,16 @@ func (dc *decisionCache) internRecord(s abstractRecord) uint16 {
 	return id
 }
 
-// decide returns Apply's decision. owns says whether the caller owns the record.
+// decide returns Apply's decision for event v on record id. owns indicates whether the caller owns the record.
 func (dc *decisionCache) decide(id uint16, v eventKind, owns bool, s clockSkew) ruleDecision {
 	return dc.decideWithStepProgress(workerStepReport{}, id, v, owns, s)
 }
 
-// decideWithStepProgress is decide for a worker whose write also reports the progress p of its provider calls.
+// decideWithStepProgress is like decide, but the event also carries the worker's step progress p.
 func (dc *decisionCache) decideWithStepProgress(
 	p workerStepReport, id uint16, v eventKind, owns bool, s clockSkew,
 ) ruleDecision {
-	// A page has one slot for each combination of verb, clock skew and ownership.
+	// A page has one slot for each combination of event kind, clock skew and ownership.
 	page := dc.decisions[id][p.packBits()]
 	if page == nil {
 		page = make([]ruleDecision, int(verbs)*int(skews)*2)
@@ -162,15 +162,16 @@ func (dc *decisionCache) decideUncached(id uint16, o eventWithCaller) ruleDecisi
 	// a cached decline.
 	a.newKeys = d.Next.Downstream.KeyEpoch > rec.Downstream.KeyEpoch
 	switch {
-	case d.Next.Lease.Owner == nobody: // An operator has decided, and the last worker has lost its ownership.
+	case d.Next.Lease.Owner == nobody: // An operator's decision revoked the last worker's ownership.
 		a.owner = ownedByNobody
-	case d.Next.Lease.Owner == mine && !o.isOwner: // The caller has taken the record over, or created it.
+	case d.Next.Lease.Owner == mine && !o.isOwner: // The caller created the record or took it over.
 		a.owner = ownedByCaller
 	}
 	return a
 }
 
-// A timeJump is how much time passes at once: half a lease, a day, or the window for which a finished record is kept.
+// A timeJump is an amount by which the clock advances in one move: half a lease, a day, or the window for which a
+// finished record is kept.
 type timeJump uint8
 
 const (
@@ -193,14 +194,15 @@ func (dc *decisionCache) recordAfterTimeJump(id uint16, s timeJump) uint16 {
 	return dc.shapesAfterJump[id][s]
 }
 
-// mayLookUpAtProvider reports whether a reconciler with clock s may ask the provider about the record. It must wait for
-// lookupDelay after the lease's end and the owner's last write, or it could miss a request in flight.
+// mayLookUpAtProvider reports whether a reconciler with clock skew s may query the provider about the record. The
+// reconciler must wait until lookupDelay after both the lease's expiry and the owner's last write, or it could miss a
+// request that is still in flight.
 func (dc *decisionCache) mayLookUpAtProvider(id uint16, s clockSkew) bool {
 	return !fixedNow().Add(s.duration()).Before(dc.shapes[id].toStoreRecord(theirs).NextLookupAt(lookupDelay))
 }
 
-// An eventKind is one variant of an event. The workers' events come first, then the reconcilers', then the operators'.
-// To void is to make the provider reject a step's idempotency key permanently.
+// An eventKind identifies one variant of an event. Worker events come first, followed by reconciler events and then
+// operator events. Voiding means making the provider permanently reject a step's idempotency key.
 type eventKind uint8
 
 const (
@@ -208,33 +210,33 @@ const (
 	claim
 	renew
 	startStep
-	startRenamedStep // starts a step under the new name that a deploy has given it
+	startRenamedStep // starts a step that a deploy has renamed
 	complete
 	fail             // the handler reports a permanent error, such as a decline
-	plainError       // an error that does not say whether there was an effect
+	plainError       // an error that leaves it unclear whether there was an effect
 	drained          // a plain error during shutdown, which does not count as an attempt
-	notCommitted     // an error that denies any effect beyond the completed steps
-	lastPlainError   // plainError in dedupe.GiveUp, which asks for no more retries
-	lastNotCommitted // the same for notCommitted
-	lastDecline      // the same for fail
-	neverStarted     // the worker gives its claim back without having run the handler
+	notCommitted     // an error that rules out any effect beyond the completed steps
+	lastPlainError   // plainError wrapped in dedupe.GiveUp, which asks for no more retries
+	lastNotCommitted // notCommitted wrapped in dedupe.GiveUp
+	lastDecline      // fail wrapped in dedupe.GiveUp
+	neverStarted     // the worker releases its claim without having run the handler
 	markUnknown
-	withdraw       // cancels a claim that got no response, and whose conditional write expected no record
-	withdrawKnown  // the same, if it expected the record as it is
-	withdrawBefore // the same, if it expected the record as it was before
+	withdraw       // cancels an unanswered claim whose conditional write expected no record
+	withdrawKnown  // like withdraw, but the write expected the current revision
+	withdrawBefore // like withdraw, but the write expected an earlier revision
 	endOfOwnerVerbs
 	beginReconcile
 	beginReconcileVoiding
 	resolveCompleted
 	resolveHappened  // the interrupted step took effect, and the rest of the handler must still run
-	resolveRetryable // the lookup has found no effect
-	resolveFailed    // the same after a void, and the operation ends
-	voidRetryable    // the same after a void, and the operation may run again
+	resolveRetryable // the lookup found no effect
+	resolveFailed    // no effect was found after voiding the keys, and the operation fails
+	voidRetryable    // no effect was found after voiding the keys, and the operation may run again
 	operatorCompleted
 	operatorHappened
 	operatorRetryable
 	operatorTerminated
-	operatorFailed // The rules must reject it: "failed" invites a new order, but the operator may have paid by hand.
+	operatorFailed // must be rejected: the operator may have paid by hand, and "failed" prompts a new order
 	overrideAllowRetry
 	verbs
 )
@@ -254,7 +256,6 @@ func (k eventKind) String() string {
 	}[k]
 }
 
-// isByOperator says whether an operator decides.
 func (k eventKind) isByOperator() bool { return k >= operatorCompleted }
 
 func (dc *decisionCache) buildRuleEvent(v eventKind, p workerStepReport) rules.Event {
@@ -265,12 +266,12 @@ func (dc *decisionCache) buildRuleEvent(v eventKind, p workerStepReport) rules.E
 	return all[v]
 }
 
-// ruleEventsByKind returns the event of each kind.
-// The caller always has the same token; the record decides whether it is the owner.
+// ruleEventsByKind builds an event of each kind. The caller always uses the same token, so whether it is the owner
+// depends only on the token in the record.
 func (dc *decisionCache) ruleEventsByKind(p workerStepReport) [verbs]rules.Event {
 	c := dc.claim
-	// A key TTL means SameKey, where in production only an operator resolves an unknown outcome. The model lets its
-	// reconciler give the same truthful resolutions. The rules admit it to such a record only if it sets ReliesOnKey.
+	// A key TTL implies SameKey, under which only an operator resolves an unknown outcome in production. The model lets
+	// its reconciler make the same, correct resolutions, which the rules allow only if it sets ReliesOnKey.
 	keyed := dc.rules.DownstreamKeyTTL > 0
 	ends := p.stepOutcomes()
 	release := func(cause rules.ReleaseCause) rules.ReleaseClaim {
@@ -282,7 +283,7 @@ func (dc *decisionCache) ruleEventsByKind(p workerStepReport) [verbs]rules.Event
 	withdrawn := func(expected string) rules.ReleaseClaim {
 		return rules.ReleaseClaim{Owner: mine, Cause: rules.CauseWithdrawn, Claim: &c, ExpectedRevision: expected}
 	}
-	// A record that is rebuilt from a shape always has theirs as the token of its reconciler's lease, if it has one.
+	// toStoreRecord always gives a reconciler's lease the token "theirs", so resolutions must use that token.
 	resolve := func(to store.State, voided bool) rules.Resolve {
 		return rules.Resolve{Token: theirs, To: to, Voided: voided}
 	}

@@ -1,32 +1,34 @@
-// Package modelcheck is a model checker for [rules.Rules.Apply], the pure function that decides each change of a
-// record. It runs the real function through every order of events for one key, up to a bound.
+// Package modelcheck is a model checker for [rules.Rules.Apply], the pure function that decides every change to a
+// record. It runs the real function through every ordering of events on one key, up to a bound.
 //
-//	go test ./tests/modelcheck/...                            # small bounds, in seconds
-//	go test -tags long ./tests/modelcheck/... -run Mutants -v # the shortest failure for each planted bug
+//	go test ./tests/modelcheck/...                            # small bounds; takes seconds
+//	go test -tags long ./tests/modelcheck/... -run Mutants -v # the shortest counterexample for each injected bug
 //	make exhaustive                                           # the largest bounds
 //
-// The model supplies the surroundings: a store, workers, a provider, reconcilers, an operator, skewed clocks and faults
-// at every step. It reimplements no rule: Apply makes every record. Each guarantee is checked both ways. A promise must
-// hold, and where we promise nothing, the search must find a counterexample.
+// The model supplies the environment: a store, workers, a provider, reconcilers, an operator, skewed clocks and faults
+// at every step. It does not reimplement any rule, so every record comes from Apply. Guarantees are checked in both
+// directions: a documented guarantee must hold, and where there is none, the search must find a counterexample.
 //
 // # Bounds
 //
-// The largest searches have three workers with two deliveries each, and two reconcilers. They have one crash, one lost
-// or late store call, one provider timeout, and any number of pauses. Clock skew, handler errors, and operators with
-// expiry each get a search of their own, because together they would give billions of states. Smaller searches run a
-// payout of three steps.
+// The largest searches have up to three workers with two deliveries each, and up to two reconcilers. They allow one
+// crash, one lost or late store call, one provider timeout, and any number of pauses. Clock skew, handler errors, and
+// operator actions with record expiry are covered by three separate searches, because combining them would produce
+// billions of states. Smaller searches run a three-step payout.
 //
 // # Assumptions
 //
 //   - The store is linearizable, which storetest checks.
-//   - States with equal 64-bit hashes are equal. For five million states, the risk is below 1 in 10,000.
+//   - States with equal 64-bit hashes are equal. For five million states, the risk of a collision is below
+//     1 in 10,000.
 //   - Handlers stop at a step's first error unless it is a decline. They send no messages and use no labels.
-//   - Operators say nothing false.
+//   - Operators report outcomes correctly.
 //   - No pause outlasts the window.
-//   - All workers run one version of one consumer. Package rollingdeploy has a model of deploys, and package runbooks
-//     one of operators and restores.
+//   - All workers run one version of one consumer. Package rollingdeploy models deploys, and package runbooks
+//     models operators and restores.
 //
-// Read record.go and time.go first: they say which parts of a record matter, and how time passes. Then read state.go,
-// worker.go and handler.go (one delivery), scenario.go (the search) and invariant.go (the invariants). A move is one
-// transition between two states. modelcheck_test.go has the expected result for each recovery and kind of provider.
+// Start with record.go and time.go, which define the parts of a record that matter and how time passes. Then read
+// state.go, worker.go and handler.go (one delivery), scenario.go (the search) and invariant.go (the invariants).
+// Throughout, a move is a transition from one state to the next. modelcheck_test.go lists the expected result for each
+// recovery and kind of provider.
 package modelcheck

@@ -10,8 +10,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Compare applies the same random events to a whole record and to its shape. It describes the first difference, or
-// returns "". The model is valid only if no rule reads what a shape leaves out.
+// Compare applies the same random events to a full record and to its abstract form. It returns a description of the
+// first difference, or "" if there is none. The model is valid only if no rule reads a field that the abstraction
+// omits.
 func Compare(seed uint64, steps int) string {
 	r := rand.New(rand.NewPCG(seed, 1))
 	modes := [...]store.RecoveryMode{store.Rerun, store.RerunUnlessStarted, store.NoRerun}
@@ -22,13 +23,14 @@ func Compare(seed uint64, steps int) string {
 	c.IsJob = c.HandlerKind == store.HandlerPlain && r.IntN(2) == 0
 	b := newDecisionCache(ApplyProductionRules, newRules(1+r.IntN(3), r.IntN(2) == 0), c)
 	whole, id := store.Record{Key: operationKey()}, uint16(absent)
-	owned := true // by somebody who may still report
+	owned := true // whether the record has an owner that can still report an outcome
 	for n := range steps {
 		before := b.shapes[id]
 		var did string
 		if r.IntN(3) == 0 {
 			s := timeJump(r.IntN(int(aWindow)))
-			// The model passes a window in one piece, so single days must not add up to one.
+			// The model advances through the window in a single jump, so one-day jumps must not add up to a full
+			// window.
 			x := relativeTimeOf(whole.ExpiresAt)
 			if before.canExpire() && x != unset && x > relativeTime(day) &&
 				(r.IntN(2) == 0 || x <= 2*relativeTime(day)) {
@@ -54,7 +56,7 @@ func Compare(seed uint64, steps int) string {
 			}
 			if d.Write {
 				whole, id = *d.Next, a.next
-				// After an override, only a claim owns it again.
+				// After an operator's override, the record has no owner until the next claim.
 				owned = whole.Lease.Owner == mine || owned && whole.Lease.Owner != nobody
 			}
 		}
@@ -90,7 +92,7 @@ func asOwnedBy(rec store.Record, owns bool) store.Record {
 	return rec
 }
 
-// earlier moves all times of a record back, which is the same as letting time pass.
+// earlier moves all of a record's timestamps back by d, which is equivalent to advancing the clock.
 func earlier(rec store.Record, d time.Duration) store.Record {
 	for _, t := range []*time.Time{
 		&rec.Lease.LockedUntil, &rec.Lease.HeartbeatAt, &rec.Reconcile.Until, &rec.Attention.At,
@@ -105,10 +107,11 @@ func earlier(rec store.Record, d time.Duration) store.Record {
 	return rec
 }
 
-// fields prints all of a shape.
+// fields is an abstractRecord without the String method, so that %+v prints every field.
 type fields abstractRecord
 
-// seen leaves out what only a later doubt of the owner would show.
+// seen clears the lease timestamps in states where they would matter only if the owner later reported an unknown
+// outcome.
 func (r abstractRecord) seen() abstractRecord {
 	if r.state != store.StateInProgress && r.state != store.StateUnknown {
 		r.lockedUntil, r.ownerWrote = unset, unset
@@ -116,7 +119,8 @@ func (r abstractRecord) seen() abstractRecord {
 	return r
 }
 
-// Situations counts the states that a search explores, whatever faults and deliveries they have left.
+// Situations counts the distinct states that a search explores, ignoring how many faults and deliveries each has left.
+// If skip is set, the search prunes redundant states.
 func Situations(w Scenario, skip bool) int {
 	m := newModel(w, ApplyProductionRules)
 	seen, situations := newVisitedStateSet(), newVisitedStateSet()

@@ -2,11 +2,11 @@ package modelcheck
 
 import "github.com/claimonce/claimonce/store"
 
-// This file models the application's handler for the model checker. A handler is a sequence of steps: provider calls
-// whose start and outcome (end) are stored in the record, so that a retry can skip those that have ended.
+// This file models the application's handler. A handler is a sequence of steps, which are provider calls whose start
+// and outcome are stored in the record so that a retry can skip the finished ones.
 
-// A stepID names a step. A payout reserves money and transfers it. If the bank declines, it releases the hold. A
-// consumer.Call has only the first step. A job has its effect outside any step.
+// A stepID identifies a step. A payout reserves money and then transfers it, or releases the hold if the bank declines
+// the transfer. A consumer.Call has only the first step, and a job performs its effect outside any step.
 type stepID uint8
 
 const (
@@ -22,7 +22,7 @@ func stepNames() []string { return []string{"reserve", "transfer", "release", "r
 
 func (i stepID) String() string { return stepNames()[i] }
 
-// A stepOutcome says how a step's request ended.
+// A stepOutcome is the result of a step's request to the provider.
 type stepOutcome uint8
 
 const (
@@ -30,27 +30,27 @@ const (
 	stepCompleted
 	declined
 	notStarted
-	newKey // not started, and the provider would replay the rejection, so a higher Epoch changes the step's key
+	newKey // like notStarted, but also changes the step's key so that the provider won't replay the rejection
 	timedOut
 	stepOutcomeCount
 )
 
-// A workerStepReport is what a worker tells the store about its steps. It still holds a step's outcome after a lease
-// renewal has saved it, like a real worker whose renewal got no response.
+// A workerStepReport is the step progress that a worker includes in its writes. It keeps a step's outcome even after a
+// lease renewal has saved it, as a real worker does when the renewal's response is lost.
 type workerStepReport struct {
 	step                stepID
 	stepResult          stepOutcome
-	previousStepUnsaved bool // the previous step ended in this attempt, and no StartStep has saved that
+	previousStepUnsaved bool // the previous step finished in this attempt, but no StartStep has saved its outcome
 }
 
 const stepReportCount = stepCount * int(stepOutcomeCount) * 2
 
-// packBits numbers the possible reports from 0 to stepReportCount-1, to index the cache of state transitions.
+// packBits encodes the report as a number from 0 to stepReportCount-1, for use as an index into the decision cache.
 func (r workerStepReport) packBits() uint8 {
 	return (uint8(r.step)*uint8(stepOutcomeCount)+uint8(r.stepResult))*2 + boolToInt(r.previousStepUnsaved)
 }
 
-// stepOutcomes returns the field StepOutcomes of the worker's events.
+// stepOutcomes returns the value of the StepOutcomes field for the worker's events.
 func (r workerStepReport) stepOutcomes() (ends []store.Step) {
 	if r.previousStepUnsaved { // A transfer follows only a completed reserve, and a release only a declined transfer.
 		ends = workerStepReport{
@@ -70,7 +70,8 @@ func (r workerStepReport) stepOutcomes() (ends []store.Step) {
 	return append(ends, end)
 }
 
-// nextStep is the handler: after a step has completed or was declined, it begins the next one or returns.
+// nextStep models the handler's control flow. It returns the event that follows a completed or declined step: either
+// the start of the next step or the handler's outcome.
 func (m *model) nextStep(step stepID, end stepOutcome) eventKind {
 	switch {
 	case m.Payout && (step == reserve && end == stepCompleted || step == transfer && end == declined):
@@ -81,8 +82,8 @@ func (m *model) nextStep(step stepID, end stepOutcome) eventKind {
 	return fail
 }
 
-// skipStoredSteps skips the steps whose ends are stored.
-// It returns the handler's next call, and the step that it is at.
+// skipStoredSteps skips the steps that the record shows as completed or declined. It returns the handler's next store
+// call and the step that the handler has reached.
 func (m *model) skipStoredSteps(x *abstractRecord) (eventKind, stepID) {
 	for step := reserve; ; step++ {
 		end := stepCompleted
@@ -97,7 +98,7 @@ func (m *model) skipStoredSteps(x *abstractRecord) (eventKind, stepID) {
 	}
 }
 
-// continueAfterStep goes on after the step of worker i has completed or was declined.
+// continueAfterStep advances worker i's handler after its current step completes or is declined.
 func (m *model) continueAfterStep(s *worldState, i int, end stepOutcome, does string) {
 	w := &s.workers[i]
 	if v := m.nextStep(w.step, end); v != startStep {
@@ -108,23 +109,24 @@ func (m *model) continueAfterStep(s *worldState, i int, end stepOutcome, does st
 	next := &n.workers[i]
 	next.stage = running
 	next.workerStepReport = workerStepReport{step: w.step + 1, previousStepUnsaved: true}
-	// Forget the ended step's idempotency key, and whether a decline of it would have been final.
+	// Reset the fields that applied only to the finished step.
 	next.key = 0
 	next.mayDecline = false
-	m.emit(move{actor: int8(i), description: does}, n) //nolint:gosec // one of three
+	m.emit(move{actor: int8(i), description: does}, n) //nolint:gosec // i < 3
 }
 
-// returnFromHandler ends the step of worker i, and its handler.
+// returnFromHandler finishes worker i's current step with the outcome end, and makes its handler return and report v.
 func (m *model) returnFromHandler(s *worldState, i int, v eventKind, end stepOutcome, does string) {
 	n := *s
-	if !m.isJob() { // A job has no step whose end it could report.
+	if !m.isJob() { // A job has no steps, so it has no step outcome to report.
 		n.workers[i].stepResult = end
 	}
 	m.scheduleStoreCall(&n, i, v, does)
 }
 
-// isJob reports whether the scenario's handler has its effect without a step. It needs none if the effect commits in
-// one transaction with the record, or if a single call is never rerun after a crash.
+// isJob reports whether the scenario's handler performs its effect outside a step. No step is needed if the effect
+// commits in the same transaction as the record, or if the handler makes a single call and is never rerun after a
+// crash.
 func (s *Scenario) isJob() bool {
 	return s.Provider == Transaction || !s.Payout && !s.Call && s.Mode == store.NoRerun && s.Provider == IgnoresKeys
 }
@@ -132,14 +134,14 @@ func (s *Scenario) isJob() bool {
 // handlerKind returns the kind of handler that the real client would store in the record. It tells the rules whether
 // all effects are in steps.
 func (s *Scenario) handlerKind() store.HandlerKind {
-	// Rerunning after a crash is AtLeastOnce if the provider does not deduplicate, and NoRerun is AtMostOnce. Both
-	// cover the whole handler, so they allow effects outside steps (HandlerPlain).
-	// A VoidsKeys provider can block a key on request, but does not deduplicate.
+	// Mode Rerun corresponds to AtLeastOnce if the provider does not deduplicate, and NoRerun corresponds to
+	// AtMostOnce. Both recoveries cover the whole handler, so they allow effects outside steps (HandlerPlain). A
+	// VoidsKeys provider can block a key on request, but does not deduplicate.
 	atLeastOnce := s.Mode == store.Rerun && (s.Provider == IgnoresKeys || s.Provider == VoidsKeys)
 	switch {
 	case s.isJob():
 		return store.HandlerPlain
-	case !s.Payout && !s.OneStep: // Payout and OneStep are the general handlers, so this is a consumer.Call.
+	case !s.Payout && !s.OneStep: // The handler has no explicit steps, so it is a consumer.Call.
 		return store.HandlerCall
 	case atLeastOnce, s.Mode == store.NoRerun:
 		return store.HandlerPlain

@@ -11,13 +11,13 @@ import (
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 
-// TestGuarantees tries every interleaving within the bounds, for each recovery of docs/guarantees.md.
-// `make exhaustive` does it with larger ones.
+// TestGuarantees explores every interleaving within the bounds for each recovery in docs/guarantees.md. `make
+// exhaustive` uses larger bounds.
 func TestGuarantees(t *testing.T) {
 	t.Parallel()
 	rows := table()
 	lines, states, began := make([]string, len(rows)), make([]int, len(rows)), time.Now()
-	t.Cleanup(func() { // when all of them are done
+	t.Cleanup(func() { // This runs after all parallel subtests have finished.
 		total := 0
 		for _, n := range states {
 			total += n
@@ -60,7 +60,8 @@ func (r row) check(t *testing.T, w modelcheck.Scenario) int {
 	return found.States
 }
 
-// A Void that follows a Void keeps the generation. The first reconciler and the owner may both be paused meanwhile.
+// A second consecutive void does not increment the key generation. That must be safe even if the first reconciler and
+// the owner are both paused in the meantime.
 func TestVoidAfterVoidHolds(t *testing.T) {
 	t.Parallel()
 	r := row{mode: store.RerunUnlessStarted, providerKind: modelcheck.VoidsKeys, pause: modelcheck.AnyPause}
@@ -69,8 +70,8 @@ func TestVoidAfterVoidHolds(t *testing.T) {
 	}))
 }
 
-// In the other searches, a second crash uses up the attempts. Here it is followed by a backoff, during which both
-// owners may still report.
+// In the other searches, a second crash exhausts the attempts. This one allows a third attempt, so the second crash
+// triggers a backoff, during which both previous owners may still report an outcome.
 func TestBackoffAfterRepeatedCrashHolds(t *testing.T) {
 	t.Parallel()
 	for _, r := range table() {
@@ -88,7 +89,8 @@ func TestBackoffAfterRepeatedCrashHolds(t *testing.T) {
 	}
 }
 
-// The other searches allow one decision. Here an operator can terminate an operation, and then retry or resolve it.
+// The other searches allow only one operator decision. This one allows two, so that an operator can terminate an
+// operation and then retry or resolve it.
 func TestEndsHoldAcrossTwoDecisions(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -100,16 +102,16 @@ func TestEndsHoldAcrossTwoDecisions(t *testing.T) {
 	}
 }
 
-// A row is a recovery with one kind of provider. Where docs/guarantees.md promises nothing, the row names an invariant
-// that must be seen broken.
+// A row is a test case that pairs a recovery with a kind of provider. If docs/guarantees.md makes no guarantee for the
+// pair, the row lists the invariants for which the search must find a violation.
 type row struct {
 	name         string
 	mode         store.RecoveryMode
 	providerKind modelcheck.ProviderKind
 	pause        modelcheck.MaxWorkerPause
 	with         func(*modelcheck.Scenario)
-	breaks       modelcheck.Invariant // each of these, and no others
-	beside       modelcheck.Invariant // is not looked at
+	breaks       modelcheck.Invariant // invariants that must be violated
+	beside       modelcheck.Invariant // invariants to ignore; those in neither set must hold
 }
 
 func (r row) scenario(w modelcheck.Scenario) modelcheck.Scenario {
@@ -120,11 +122,11 @@ func (r row) scenario(w modelcheck.Scenario) modelcheck.Scenario {
 	return w
 }
 
-// withOperators is scenario for a search in which operators decide, or the window ends.
+// withOperators is like scenario, but for searches that include operator actions or record expiry.
 func (r row) withOperators(w modelcheck.Scenario) modelcheck.Scenario {
 	w = r.scenario(w)
-	w.Clock = 0                                   // nothing is promised of a window's end by a clock that is wrong
-	w.Pause = min(w.Pause, modelcheck.ShortPause) // an operator knows no more than a reconciler that looks up
+	w.Clock = 0                                   // Expiry has no guarantees under excessive clock skew.
+	w.Pause = min(w.Pause, modelcheck.ShortPause) // Like a lookup, an operator would miss a very late request.
 	return w
 }
 
@@ -154,7 +156,7 @@ func table() []row {
 				with: func(w *modelcheck.Scenario) {
 					w.Reconcilers, w.Reconciliations, w.OperatorActions, w.Clock = 0, 0, 0, 1
 				}, beside: modelcheck.OneLeaseHolder,
-			}, // the late one's StartStep is rejected,
+			}, // Leases may overlap, but the late worker's StartStep is rejected.
 			{
 				name: "plain, looks up, timing holds", mode: mode, providerKind: modelcheck.IgnoresKeys,
 				pause: modelcheck.ShortPause,
@@ -181,7 +183,8 @@ func table() []row {
 	return rows
 }
 
-// small is what go test tries: two workers with two deliveries each, and one of each fault.
+// small returns the scenario for a regular test run: two workers with two deliveries each, one crash, one lost store
+// call and one provider timeout.
 func small(mode store.RecoveryMode, p modelcheck.ProviderKind) modelcheck.Scenario {
 	return modelcheck.Scenario{
 		Mode: mode, Provider: p, Workers: 2, Deliveries: 2, Attempts: 2,
@@ -189,10 +192,10 @@ func small(mode store.RecoveryMode, p modelcheck.ProviderKind) modelcheck.Scenar
 	}
 }
 
-// faults are the budgets of a scenario, without its workers.
+// faults is a partial Scenario that sets the fault limits but not the workers.
 type faults = modelcheck.Scenario
 
-// payout is a scenario whose handler has two steps and a compensation.
+// payout returns a scenario whose handler has two steps and a compensating step.
 func payout(workers, deliveries uint8, w faults) modelcheck.Scenario {
 	w.Payout, w.Workers, w.Deliveries, w.Attempts, w.Reconcilers = true, workers, deliveries, 2, w.Reconciliations
 	return w

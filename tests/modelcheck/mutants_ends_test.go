@@ -8,7 +8,8 @@ import (
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 
-// mistakes makes the rules for events of type E take one state for another.
+// mistakes returns a hook that, for events of type E, makes the rules treat a record in the given state as if it were
+// in the other state.
 func mistakes[E event](state, other store.State) func(*ruleSet, *record, *event, *time.Time) {
 	return func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 		if is[E](*ev) && rec.State == state {
@@ -17,7 +18,7 @@ func mistakes[E event](state, other store.State) func(*ruleSet, *record, *event,
 	}
 }
 
-// completedMutants reopen a completed operation, or erase what a record knows.
+// completedMutants returns mutants that reopen a completed operation or erase data from a record.
 func completedMutants() []mutant {
 	return plainPayouts([]mutant{
 		{
@@ -51,7 +52,7 @@ func completedMutants() []mutant {
 	})
 }
 
-// terminatedMutants let terminated work run again, or call it failed.
+// terminatedMutants returns mutants that let a terminated operation run again or mark it as failed.
 func terminatedMutants() []mutant {
 	const terminated = store.StateTerminated
 	return plainPayouts([]mutant{

@@ -87,13 +87,13 @@ func resolveMutants() []mutant {
 	}
 }
 
-// lookupMutants break the rules for what reconcilers and operators do to a payout.
+// lookupMutants returns mutants that break the rules for how reconcilers and operators resolve a payout.
 func lookupMutants() []mutant {
 	return plainPayouts(append(happenedMutants("a reconciler", faults{BadRequests: 1, Reconciliations: 1}),
 		append(happenedMutants("an operator", faults{BadRequests: 1, OperatorActions: 1}), partialMutants()...)...))
 }
 
-// happenedMutants break the resolution that the interrupted step happened.
+// happenedMutants returns mutants that mishandle a confirmation that the interrupted step took effect.
 func happenedMutants(who string, f faults) []mutant {
 	resolutions := func(change func(*rules.Resolve)) func(*ruleSet, *record, *event, *time.Time) {
 		return func(_ *ruleSet, _ *record, ev *event, _ *time.Time) {
@@ -111,7 +111,7 @@ func happenedMutants(who string, f faults) []mutant {
 		{
 			name: who + " finds a step, and skips the later ones", breaks: modelcheck.PayoutIsConsistent, payout: &f,
 			before: resolutions(func(r *rules.Resolve) {
-				// The rules reject a reconciler.
+				// Pose as an operator, because the rules would reject this resolution from a reconciler.
 				r.StepTookEffect, r.To, r.Operator = false, store.StateCompleted, "ann"
 			}),
 		},
@@ -165,7 +165,7 @@ func givesUp(ev event) bool {
 	return ok && release.GivesUp
 }
 
-// giveUpMutants break the rule that a handler cannot give up after a possible effect.
+// giveUpMutants returns mutants that let a handler give up even though the operation may have had an effect.
 func giveUpMutants() []mutant {
 	return plainPayouts([]mutant{
 		{

@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 
-// completedStepMutants break the rules that keep a completed step from running again, or from being denied.
+// completedStepMutants returns mutants that let a completed step run again or be reported as having had no effect.
 func completedStepMutants() []mutant {
 	return plainPayouts([]mutant{
 		{
@@ -66,7 +66,7 @@ func completedStepMutants() []mutant {
 	})
 }
 
-// stepMutants break the rules for declines and doubts.
+// stepMutants returns mutants that break the rules for declined steps and steps with an unknown outcome.
 func stepMutants() []mutant {
 	return plainPayouts([]mutant{
 		{
@@ -135,7 +135,7 @@ func stepMutants() []mutant {
 	})
 }
 
-// plainPayouts gives the mutants that name no mode a provider that ignores keys.
+// plainPayouts applies defaults to mutants that don't set a mode: RerunUnlessStarted and a provider that ignores keys.
 func plainPayouts(all []mutant) []mutant {
 	for i := range all {
 		if all[i].mode == 0 {
@@ -155,7 +155,8 @@ func dropSteps(d *rules.Decision, state store.StepState) {
 	}
 }
 
-// endsOf returns the ends of the events that save a rejection first.
+// endsOf returns the step outcomes in ev if it is one of the events that can be the first to save a provider's
+// rejection.
 func endsOf(ev event) []store.Step {
 	switch e := ev.(type) {
 	case rules.RenewLease:

@@ -13,14 +13,14 @@ import (
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 
-// A mutant is Apply with one rule broken: what it is given, or what it returns, is changed.
+// A mutant is a variant of Apply with one deliberate bug, injected by modifying Apply's arguments or its result.
 type mutant struct {
 	name         string
 	breaks       modelcheck.Invariant
 	mode         store.RecoveryMode
 	providerKind modelcheck.ProviderKind
-	with         func(*modelcheck.Scenario) // more than small gives
-	payout       *faults                    // a payout with only these faults, in place of small
+	with         func(*modelcheck.Scenario) // optionally adjusts the scenario
+	payout       *faults                    // if set, replaces the default scenario with a payout with these faults
 	before       func(r *rules.Rules, rec *store.Record, ev *rules.Event, now *time.Time)
 	after        func(rec store.Record, ev rules.Event, now time.Time, d *rules.Decision)
 }
@@ -52,8 +52,8 @@ func (m mutant) scenario() modelcheck.Scenario {
 	return w
 }
 
-// TestMutantsAreCaught breaks one rule at a time. With the real Apply, a search that goes two steps further must not
-// find what gives the mutant away.
+// TestMutantsAreCaught breaks one rule at a time and expects a counterexample. To confirm that the mutation is the
+// cause, it also checks that the real Apply does not violate the same invariant in a search that is two moves deeper.
 func TestMutantsAreCaught(t *testing.T) {
 	basetest.SkipUnlessLong(t)
 	t.Parallel()
@@ -98,7 +98,7 @@ func mutants() []mutant {
 		terminatedMutants())
 }
 
-// callMutants break the rules that rely on the step record of a Call.
+// callMutants returns mutants that break the rules that rely on the step record of a Call.
 func callMutants() []mutant {
 	return []mutant{{
 		name: "under AtMostOnce, a Call runs again although its step has started", breaks: modelcheck.EffectAtMostOnce,
@@ -113,7 +113,7 @@ func callMutants() []mutant {
 		name: "a renewal erases the step record of a claim", breaks: modelcheck.EffectAtMostOnce,
 		mode: store.RerunUnlessStarted, providerKind: modelcheck.IgnoresKeys,
 		after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
-			const unconfirmed = 1 // The epoch tells the claim's step record from that of a StartStep.
+			const unconfirmed = 1 // This epoch marks a step record as written by a claim, not by StartStep.
 			switch {
 			case !d.Write || len(d.Next.Steps) == 0:
 			case is[rules.Claim](ev) && rec.State == store.StateAbsent:

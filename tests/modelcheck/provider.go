@@ -4,34 +4,35 @@ package modelcheck
 // late. Each step of a handler sends an idempotency key, its downstream key. A reconciler may void that key: the
 // provider then rejects it forever, so that a late request cannot pay. The retry uses the next generation of the key.
 //
-// returnFromHandler takes the handler's error, and then what the worker reports about the step. A decline, as of a
-// card, is final: the error is fail, unless a payout goes on to compensate. After any other rejection, the error is
-// notCommitted (lastNotCommitted if the handler gives up), and the step is notStarted or asks for a newKey: the request
-// had no effect, and may be retried. A plainError leaves the effect open.
+// The calls to returnFromHandler pass the handler's error followed by the step's outcome. A decline, such as a declined
+// card, is final, so the error is fail unless a payout continues with its compensating step. Any other rejection means
+// that the request had no effect and may be retried, so the error is notCommitted (lastNotCommitted if the handler
+// gives up) and the outcome is notStarted or newKey. After a plainError, it is unknown whether the request had an
+// effect.
 
 // A providerModel counts the effects of each step.
 type providerModel [stepCount]providerStepState
 
 type providerStepState struct {
-	effects    uint8 // 2 stands for more, too
-	knownKeys  uint8 // a set of keys that were executed and are recognised
-	voidedKeys uint8 // a set of keys that are rejected forever
+	effects    uint8 // number of effects, capped at 2
+	knownKeys  uint8 // bit set of executed keys that the provider will deduplicate
+	voidedKeys uint8 // bit set of keys that the provider permanently rejects
 }
 
-// A downstreamKeyID is a downstream key of one step: its generation, plus perEpoch if the step has asked for a new key
-// after a rejection.
+// A downstreamKeyID identifies one of a step's downstream keys. Its value is the key's generation, plus perEpoch if the
+// step requested a new key after a rejection.
 type downstreamKeyID uint8
 
 const perEpoch = 4
 
 func (k downstreamKeyID) bitMask() uint8 { return 1 << k }
 
-// olderGenerationsMask returns the set of the keys of earlier generations.
+// olderGenerationsMask returns the bit set of keys from generations before k's.
 func (k downstreamKeyID) olderGenerationsMask() uint8 {
 	return k.bitMask() - (k - k%perEpoch).bitMask()
 }
 
-// executeUnlessVoid is false if the key is void.
+// executeUnlessVoid executes or deduplicates a request with the given key. It returns false if the key has been voided.
 func (s *providerStepState) executeUnlessVoid(kind ProviderKind, key downstreamKeyID) bool {
 	switch {
 	case s.voidedKeys&key.bitMask() != 0:
@@ -45,7 +46,7 @@ func (s *providerStepState) executeUnlessVoid(kind ProviderKind, key downstreamK
 	return true
 }
 
-// callProvider emits one successor state for each way in which the request of worker i can end.
+// callProvider emits one successor state for each possible outcome of worker i's provider request.
 func (m *model) callProvider(s *worldState, i int) {
 	w := &s.workers[i]
 	done := *s
@@ -84,8 +85,8 @@ func (m *model) callProvider(s *worldState, i int) {
 func (m *model) exploreProviderErrors(s worldState, i int) {
 	w := &s.workers[i]
 	s.faultsUsed.errors++
-	// mayDecline is set in a payout if the rules would record a decline, because no earlier request of this step may
-	// have paid. Only then may the handler go on to compensate. Otherwise it returns a permanent error.
+	// In a payout, mayDecline is set if no earlier request for this step can have paid, so that the rules would record
+	// a decline. Only then may the handler continue with the compensating step. Otherwise it returns a permanent error.
 	if w.mayDecline {
 		m.continueAfterStep(&s, i, declined, "is declined by the provider")
 	} else {

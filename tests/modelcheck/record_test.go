@@ -9,8 +9,9 @@ import (
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 
-// The seeds stay fixed at night too. Rare other histories, such as that of seed 21242, show a known
-// imprecision of the model: a shape forgets the time of an old write, which counts again if a claim makes it unknown.
+// The seeds are fixed even in nightly runs, because a few others, such as 21242, hit a known imprecision in the model:
+// an abstract record drops the time of an old write, which becomes relevant again if a claim marks the record as
+// unknown.
 func TestShapesKeepWhatCounts(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(3000) {

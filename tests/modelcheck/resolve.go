@@ -2,15 +2,16 @@ package modelcheck
 
 import "github.com/claimonce/claimonce/store"
 
-// This file gives the model checker the moves of those who resolve an unknown outcome. A reconciler locks (takes) the
-// record, asks the provider whether the interrupted step took effect, and writes the result. If the provider allows it,
-// the reconciler first voids the call's idempotency keys, so that a late request is rejected. An operator resolves by
-// hand, or overrides the record to allow a retry.
+// This file models the reconcilers and operators that resolve unknown outcomes. A reconciler locks (takes) the record,
+// asks the provider whether the interrupted step took effect, and writes the result. If the provider supports it, the
+// reconciler first voids the step's idempotency keys so that a late request is rejected. An operator resolves the
+// record by hand or overrides it to allow a retry.
 //
-// Each move copies the state s to n, and emits n with the invariants that it has broken. applyDecision runs the real
-// rules with the caller's clock. A clock that is further ahead than they tolerate (farOff) counts as a fault.
+// Each move copies the state s to n and emits n along with any invariants that the move violated. applyDecision runs
+// the real rules with the caller's clock. More clock skew than the rules tolerate (farOff) counts as a fault.
 
-// reconcilerMoves tries a reconciler's next moves: take the record, ask the provider, write the resolution, or stop.
+// reconcilerMoves explores the next moves of reconciler j: lock the record, query the provider, write the resolution,
+// or stop.
 func (m *model) reconcilerMoves(s *worldState, j int) {
 	a := &s.reconcilers[j]
 	if a.stage != free {
@@ -25,7 +26,7 @@ func (m *model) reconcilerMoves(s *worldState, j int) {
 		m.exploreProviderLookup(s, j)
 	case lookedUp:
 		if !a.current {
-			return // The record has changed since it was taken, so the conditional write would fail.
+			return // The record has changed since it was locked, so the conditional write would fail.
 		}
 		for _, v := range m.possibleResolutions(a) {
 			n := *s
@@ -36,8 +37,9 @@ func (m *model) reconcilerMoves(s *worldState, j int) {
 	}
 }
 
-// possibleResolutions returns the resolutions that a reconciler may give. Finding the effect completes the operation
-// only if the handler is that single call. Any other handler with steps must run again, for its remaining code.
+// possibleResolutions returns the resolutions that a reconciler may write after its lookup. Finding the effect
+// completes the operation only if the handler consists of that single call. Any other handler with steps must run again
+// to execute its remaining code.
 func (m *model) possibleResolutions(a *reconcilerState) []eventKind {
 	switch {
 	case a.found && m.isJob(): // A reconciler can confirm only a step. A job has none, so an operator completes it.
@@ -53,7 +55,7 @@ func (m *model) possibleResolutions(a *reconcilerState) []eventKind {
 }
 
 func (m *model) exploreBeginReconcile(s *worldState, j int) {
-	// The scenario limits how often reconcilers take the record, and whether two work at once.
+	// The scenario limits how many times reconcilers lock the record and whether two can run concurrently.
 	if s.faultsUsed.reconciliations == m.Reconciliations || m.Reconcilers == 1 && s.reconcilers[1-j].stage != free {
 		return
 	}
@@ -70,8 +72,9 @@ func (m *model) exploreBeginReconcile(s *worldState, j int) {
 		n.faultsUsed.reconciliations++
 		n.faultsUsed.clocks += boolToInt(c == farOff)
 		x := m.recordOf(&n)
-		// The write may only have flagged the record for attention. A lookup follows if the outcome is unknown and it
-		// is clear which call to ask about: the record names it, or the handler has only one (it is no Payout).
+		// The write may have done no more than flag the record for attention. A lookup follows only if the outcome is
+		// unknown and it is clear which call to look up, either because the record identifies it or because the handler
+		// makes only one.
 		if step, named := x.interruptedStep(); x.state == store.StateUnknown && (named || !m.Payout) {
 			n.reconcilers[j] = reconcilerState{
 				stage: taken, current: true, step: step, voidKeyLimit: x.downstreamKey(step),
@@ -84,8 +87,8 @@ func (m *model) exploreBeginReconcile(s *worldState, j int) {
 func (m *model) exploreProviderLookup(s *worldState, j int) {
 	a := &s.reconcilers[j]
 	for _, c := range m.possibleSkews(s) {
-		// The reconciler waits until requests in flight should have arrived. If the record has changed since it was
-		// taken (!current), the reconciler does not see the new times, so the model lets it ask at any moment.
+		// The reconciler waits long enough for in-flight requests to arrive. If the record has changed since it was
+		// locked (!current), the reconciler does not see the new timestamps, so the model lets it query at any time.
 		if a.current && !m.cache.mayLookUpAtProvider(s.record, c) {
 			continue
 		}
@@ -105,33 +108,36 @@ func (m *model) exploreProviderLookup(s *worldState, j int) {
 			does += ": no effect"
 		}
 		m.emit(move{actor: theReconciler, description: does, clock: c}, n)
-		return // the first clock that may ask is enough
+		return // It is enough to explore the first clock skew that permits the lookup.
 	}
 }
 
-// operatorMoves tries an operator's moves: an override, or a truthful resolution after waiting as a reconciler does.
+// operatorMoves explores an operator's moves: an override, or a correct resolution after the same delay that a
+// reconciler observes.
 func (m *model) operatorMoves(s *worldState) {
 	if s.faultsUsed.operatorActions == m.OperatorActions {
 		return
 	}
 	x := m.recordOf(s)
-	if x.state == store.StateCompleted { // The rules alone must stop an operator who is wrong.
+	if x.state == store.StateCompleted { // The rules must protect a completed record from operator mistakes.
 		m.exploreOperatorActions(s, operatorRetryable, operatorTerminated, operatorFailed, overrideAllowRetry)
 		return
 	}
 	if x.state == store.StateFailed || x.state == store.StateRetryable && x.doubt == store.UnknownEffectNone &&
 		!x.isPartlyCompleted() {
-		// The record says that nothing took effect, so the operator stops the operation without asking the provider.
+		// The record shows that nothing took effect, so the operator terminates the operation without checking with the
+		// provider.
 		m.exploreOperatorActions(s, operatorTerminated)
 	}
 	unrecorded := m.hasUnrecordedEffect(s, reserve) || m.hasUnrecordedEffect(s, transfer) ||
 		m.hasUnrecordedEffect(s, releaseHold)
-	// The operator checks the provider once requests in flight should have arrived. A retryable record may no longer
-	// have the times for that wait, so there the model requires that nothing is in flight.
+	// The operator checks with the provider after waiting long enough for in-flight requests to arrive. A retryable
+	// record may no longer have the timestamps that determine this delay, so in that case the model requires that
+	// nothing is in flight.
 	if m.cache.mayLookUpAtProvider(s.record, noSkew) && (x.state != store.StateRetryable || !s.hasCallInFlight()) {
 		if m.lastEffectHappened(s) {
 			m.exploreOperatorActions(s, operatorCompleted)
-		} else if !unrecorded { // The record shows every effect, so "nothing else happened" is true.
+		} else if !unrecorded { // Every effect is recorded, so the operator can confirm that nothing else happened.
 			m.exploreOperatorActions(s, operatorRetryable, operatorTerminated, operatorFailed)
 		}
 		// The interrupted step of a multi-step handler took effect. The operator records that, so a retry skips it.
@@ -139,16 +145,16 @@ func (m *model) operatorMoves(s *worldState) {
 			m.exploreOperatorActions(s, operatorHappened)
 		}
 	}
-	if !s.isIdle() { // An override beside a running worker is at the operator's own risk.
+	if !s.isIdle() { // An override while a worker is running is at the operator's own risk.
 		return
 	}
 	if m.Payout && unrecorded {
-		return // So is an override of a payout whose interrupted step took effect.
+		return // Overriding a payout whose interrupted step took effect is also at the operator's own risk.
 	}
 	again := *s
-	for step := range renamed { // All real steps: renamed is the pseudo-step that follows them.
+	for step := range renamed { // Visit the real steps, whose IDs are all below renamed.
 		if m.hasUnrecordedEffect(s, step) {
-			again.bank[step].effects = 0 // The operator wants it to run again. A completed step must not.
+			again.bank[step].effects = 0 // The operator intends to repeat this step, but not the completed ones.
 		}
 	}
 	m.exploreOperatorActions(&again, overrideAllowRetry)

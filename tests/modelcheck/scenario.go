@@ -8,62 +8,62 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file is the model checker's search. It tries every interleaving of workers, reconcilers, an operator and faults
-// on one idempotency key, and checks invariants such as "at most one payment". The real state machine,
+// This file implements the model checker's search. It tries every interleaving of workers, reconcilers, an operator and
+// faults on one idempotency key, and checks invariants such as "at most one payment". The real state machine,
 // rules.Rules.Apply, decides each write. A step of a handler is one recorded provider call.
 
-// A ProviderKind says how the provider treats the idempotency key of a request.
+// A ProviderKind describes how the provider treats the idempotency key of a request.
 type ProviderKind uint8
 
 // The kinds of providers.
 const (
 	IgnoresKeys ProviderKind = iota + 1 // executes every request
-	HonorsKeys                          // executes a key once
-	ForgetsKeys                         // recognizes a key for half a day, and a client in mode Rerun knows that
-	VoidsKeys                           // can reject a key forever
-	Transaction                         // the effect is a write in the completion's own transaction
+	HonorsKeys                          // executes only one request per key
+	ForgetsKeys                         // remembers a key for 12 hours, which a client in mode Rerun knows
+	VoidsKeys                           // can be told to reject a key permanently
+	Transaction                         // the effect is a write that commits atomically with the completion
 )
 
-// A MaxWorkerPause is how long a worker may stand still between the last check of its lease and its effect.
+// A MaxWorkerPause limits how long a worker may pause between its last lease check and its effect.
 type MaxWorkerPause uint8
 
-// Pauses.
+// The pause limits, from strictest to most lenient.
 const (
-	PauseWithinLease MaxWorkerPause = iota // it acts while it may trust its lease, or is dead
-	ShortPause                             // it may be late, but acts before a reconciler asks the provider
+	PauseWithinLease MaxWorkerPause = iota // the effect happens while the lease is valid, or not at all
+	ShortPause                             // the effect may follow lease expiry, but precedes any lookup
 	AnyPause
 )
 
-// A Scenario bounds a search: a recovery mode (whether a handler runs again after a crash), a provider, and the number
-// of faults of each kind.
+// A Scenario defines the bounds of a search: a recovery mode (whether a handler runs again after a crash), a provider,
+// and the maximum number of faults of each kind.
 type Scenario struct {
 	Mode     store.RecoveryMode
 	Provider ProviderKind
 	Pause    MaxWorkerPause
-	FastOnes bool // clocks may be fast by the tolerated margin, maxClockSkew
-	Payout   bool // the handler has two steps, and a third that compensates a decline
-	OneStep  bool // the handler has one step, which its claim does not record as it would for a consumer.Call
+	FastOnes bool // clocks may be ahead by maxClockSkew, the most that the rules tolerate
+	Payout   bool // the handler has two steps, and a third that compensates for a decline
+	OneStep  bool // the handler has one step, but unlike with a consumer.Call, the claim does not record it
 	Call     bool // the handler is a consumer.Call, even where a job without steps would be safe
 
 	Workers     uint8 // at most three
-	Deliveries  uint8 // for each worker
+	Deliveries  uint8 // deliveries per worker
 	Attempts    int   // the client's MaxAttempts
-	Reconcilers uint8 // how many work at once: one or two
+	Reconcilers uint8 // number of concurrent reconcilers: one or two
 
-	// Each of these is how often something may happen in one history.
+	// These fields limit how many times each event may occur in one history.
 	Crashes         uint8 // A worker dies.
 	LostCalls       uint8 // A write to the store gets no response.
 	BadRequests     uint8 // A request to the provider times out.
 	Errors          uint8 // A handler fails, or the provider rejects its request.
-	OperatorActions uint8 // An operator decides.
-	Windows         uint8 // The record's retention period (window) passes.
-	Clock           uint8 // A decision is made by a clock that is wrong by far more than the margin.
-	Reconciliations uint8 // A reconciler takes the record.
+	OperatorActions uint8 // An operator resolves or overrides the record.
+	Windows         uint8 // The record's retention period (window) elapses.
+	Clock           uint8 // A caller's clock is off by far more than maxClockSkew.
+	Reconciliations uint8 // A reconciler locks the record.
 
-	Steps int // the most moves in one history; with 0, the search goes on until nothing new comes
+	Steps int // maximum number of moves in one history; 0 means search until no new states are found
 }
 
-// A model generates the moves of one scenario. It passes each move, with the state that follows, to emit.
+// A model generates the moves of one scenario and passes each move and its resulting state to emit.
 type model struct {
 	Scenario
 
@@ -72,10 +72,10 @@ type model struct {
 }
 
 func newModel(w Scenario, step ApplyFunc) *model {
-	// Only a client that retries against a provider that forgets keys needs a key TTL, as dedupe.SameKey has.
+	// A key TTL, as set by dedupe.SameKey, is needed only if the client retries against a provider that forgets keys.
 	sameKey := w.Mode == store.Rerun && w.Provider == ForgetsKeys
 	claim := rules.Claim{Mode: w.Mode, Transactional: w.Provider == Transaction, HandlerKind: w.handlerKind()}
-	// A handler without steps stands for a consumer.Job, unless its effect is a transaction.
+	// A handler without steps represents a consumer.Job, unless its effect is a transaction.
 	claim.IsJob = w.isJob() && !claim.Transactional
 	return &model{Scenario: w, cache: newDecisionCache(step, newRules(w.Attempts, sameKey), claim)}
 }
@@ -89,7 +89,7 @@ func (m *model) initialState() worldState {
 	return s
 }
 
-// A move leads from one state to the next. It is one line in the counterexample of a broken invariant.
+// A move is a transition from one state to the next. It appears as one line in a counterexample.
 type move struct {
 	actor       int8 // a worker's index, or one of the constants below
 	description string
@@ -99,7 +99,7 @@ type move struct {
 	broken      Invariant
 }
 
-// Who makes a move, if no worker does.
+// The actors other than workers.
 const (
 	theTime       = -1
 	theNetwork    = -2
@@ -113,7 +113,7 @@ const (
 func (m *model) emitSuccessorStates(s *worldState) {
 	for i := range s.workers {
 		if i > 0 && s.workers[i] == s.workers[i-1] {
-			continue // An equal worker has made the same moves.
+			continue // An identical worker's moves have already been explored.
 		}
 		m.workerMoves(s, i)
 		m.deliverLateCalls(s, i)
@@ -128,14 +128,15 @@ func (m *model) emitSuccessorStates(s *worldState) {
 	m.operatorMoves(s)
 }
 
-// applyDecision applies Apply's decision to the current record.
+// applyDecision runs event v through the rules on behalf of worker i (or noWorker) and applies any resulting write to
+// s.
 func (m *model) applyDecision(s *worldState, v eventKind, i int, c clockSkew) ruleDecision {
 	var by workerState
 	if i != noWorker {
 		by = s.workers[i]
 	}
 	if v == renew && !m.Payout {
-		by.workerStepReport = workerStepReport{} // Saving a step's outcome would add many states. Payouts cover it.
+		by.workerStepReport = workerStepReport{} // Only payouts save step outcomes on renewal, to limit the search.
 	}
 	a := m.cache.decideWithStepProgress(by.workerStepReport, s.record, v, by.isOwner, c)
 	if a.write {
@@ -149,8 +150,7 @@ func (m *model) applyDecision(s *worldState, v eventKind, i int, c clockSkew) ru
 
 func (m *model) setRecord(s *worldState, record uint16, owner ownerAfterWrite, i int) {
 	s.record = record
-	// If the record is at the end of its retention period, that stays so unless this write postpones or clears its
-	// expiry.
+	// windowJustEnded stays set unless this write postpones or clears the record's expiry.
 	s.windowJustEnded = s.windowJustEnded && m.recordOf(s).expires <= relativeTime(2*maxClockSkew)
 	s.bumpRevision()
 	switch owner {
@@ -174,24 +174,24 @@ func (m *model) possibleSkews(s *worldState) []clockSkew {
 	return allClocks[:fast]
 }
 
-var allClocks = [...]clockSkew{noSkew, fast, farOff} //nolint:gochecknoglobals // a table
+var allClocks = [...]clockSkew{noSkew, fast, farOff} //nolint:gochecknoglobals // read-only lookup table
 
 func (m *model) recordOf(s *worldState) *abstractRecord { return &m.cache.shapes[s.record] }
 
-// A SearchResult is what a search found.
+// A SearchResult summarizes a search.
 type SearchResult struct {
-	States int               // how many were explored
-	Depth  int               // the moves that lead to the last of them
-	Broken map[Invariant]int // the fewest moves that break each invariant
+	States int               // number of states explored
+	Depth  int               // number of moves needed to reach the deepest state
+	Broken map[Invariant]int // length of the shortest counterexample for each violated invariant
 }
 
-// ApplyProductionRules is the function that is checked.
+// ApplyProductionRules is the [ApplyFunc] that calls the real, unmodified rules.
 func ApplyProductionRules(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
 	return r.Apply(&rec, ev, now)
 }
 
 // Search explores all states, breadth first. step decides each write: [ApplyProductionRules], or a faulty variant.
-// If until is not 0, it stops once all those invariants are broken.
+// If until is nonzero, the search stops as soon as it has found a violation of every invariant in until.
 func Search(w Scenario, step ApplyFunc, until Invariant) SearchResult {
 	m := newModel(w, step)
 	r := SearchResult{Broken: make(map[Invariant]int)}
@@ -237,10 +237,10 @@ func (r SearchResult) AllViolations() (p Invariant) {
 	return p
 }
 
-// shouldExplore reports whether the search must go on from a sorted state.
+// shouldExplore marks next as visited and reports whether its successors need exploring. Its workers must be sorted.
 //
-// It need not if it has seen the same state with one more fault or delivery to spare. Everything that can follow this
-// state can follow that one too. TestSkippedStatesHideNothing checks this.
+// A state can be pruned if the search has already seen the same state with one more fault or delivery to spare, because
+// that state can reach everything that this one can. TestSkippedStatesHideNothing checks this.
 func (s *visitedStateSet) shouldExplore(next *worldState) bool {
 	rest := next.hashWithoutFaultCounts()
 	if !s.add(next.faultsUsed.hash(rest)) {
@@ -269,7 +269,7 @@ func (s *visitedStateSet) shouldExplore(next *worldState) bool {
 	return true
 }
 
-// A visitedStateSet holds the hashes of states, by open addressing. The value 0 marks a free slot, so no hash may be 0.
+// A visitedStateSet is an open-addressing set of state hashes. Zero marks a free slot, so no hash may be zero.
 type visitedStateSet struct {
 	slots []uint64
 	n     int
@@ -277,7 +277,7 @@ type visitedStateSet struct {
 
 func newVisitedStateSet() *visitedStateSet { return &visitedStateSet{slots: make([]uint64, 1<<12)} }
 
-// add reports whether h is new.
+// add inserts h and reports whether it was new.
 func (s *visitedStateSet) add(h uint64) bool {
 	if s.n*4 > len(s.slots)*3 {
 		old := s.slots
@@ -300,7 +300,7 @@ func (s *visitedStateSet) add(h uint64) bool {
 
 func (s *visitedStateSet) has(h uint64) bool { return s.slots[s.slot(h)] == h }
 
-// slot returns the place where h is, or where it belongs.
+// slot returns the index of h, or of the free slot where h would be inserted.
 func (s *visitedStateSet) slot(h uint64) uint64 {
 	last := uint64(len(s.slots)) - 1
 	at := h & last

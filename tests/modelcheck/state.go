@@ -11,9 +11,9 @@ import (
 //
 // Invariants:
 //   - A state is a plain value. A move changes a copy, so the other moves still see the original.
-//   - The search sorts a state before it keeps it, so a worker's index means nothing from one move to the next.
+//   - The search sorts the workers before it stores a state, so a worker's index is not stable across moves.
 //   - At most one worker owns the record.
-//   - The hash covers every field. A field that is left out of it would merge states that differ, and hide faults.
+//   - The hash covers every field. Omitting one would merge distinct states and could hide bugs.
 type worldState struct {
 	record          uint16 // an index into decisionCache.shapes
 	workers         [3]workerState
@@ -28,37 +28,37 @@ type deliveryStage uint8
 
 const (
 	idle    deliveryStage = iota
-	calling               // It waits for the store. The field pendingEvent names the call.
-	running               // Its handler is before a step, which is a recorded provider call.
-	acting                // Its handler has checked its lease, so the effect may happen at any time.
+	calling               // waiting for the store call identified by pendingEvent
+	running               // in the handler, about to start a step (a recorded provider call)
+	acting                // past the last lease check, so the effect may happen at any time
 )
 
-// A workerState is one process. Its late request and its claim in flight outlive the delivery:
-// see [workerState.endDelivery].
+// A workerState is the state of one worker process. A delayed provider request or an in-flight claim can outlive the
+// delivery that sent it; see [workerState.endDelivery].
 type workerState struct {
 	stage               deliveryStage
 	pendingEvent        eventKind
-	deliveries          uint8 // deliveries that it may still get
-	isOwner             bool  // its claim's token is the record's
-	hasUnconfirmedWrite bool  // its call is the latest write, but it has no response yet
+	deliveries          uint8 // number of deliveries remaining
+	isOwner             bool  // the record holds this worker's claim token
+	hasUnconfirmedWrite bool  // the worker made the latest write but has not received the response
 
-	confirmedWriteAge uint8 // ticks (half leases) since it first sent its last confirmed write
-	callAge           uint8 // ticks since its present call was first sent
+	confirmedWriteAge uint8 // ticks (half leases) since the last confirmed write was first sent
+	callAge           uint8 // ticks since the current call was first sent
 
-	// The step that it has reached, and how that has ended. Its writes report both.
+	// The worker's current step and its outcome, both of which are included in the worker's writes.
 	workerStepReport
-	key         downstreamKeyID // the idempotency key that it sends to the provider
+	key         downstreamKeyID // the idempotency key sent to the provider
 	mayDecline  bool            // payouts only: no earlier request can have paid, so a decline is final
-	stepStarted bool            // its claim has recorded the step, and its handler has not come to that step yet
+	stepStarted bool            // the claim recorded the step as started, but the handler has not reached it yet
 
-	late           bool // the provider may still execute a request
+	late           bool // the provider may still execute a request that timed out
 	lateStep       stepID
 	lateKey        downstreamKeyID
-	lateRequestAge uint8 // ticks that it has been on its way
+	lateRequestAge uint8 // how many ticks the delayed request has been in flight
 
 	pendingClaimRecord uint16 // the record that a claim in flight will write, unless another write comes first
-	claimExpectsRecord bool   // that claim expects the record as it is, and not its absence
-	orphaned           bool   // nobody waits for it any more
+	claimExpectsRecord bool   // the in-flight claim expects the current record rather than no record
+	orphaned           bool   // the worker is no longer waiting for the in-flight claim
 }
 
 // A reconciler's phases.
@@ -68,19 +68,21 @@ const (
 	lookedUp
 )
 
-// A reconcilerState takes the record, asks the provider, and writes the resolution. Anything may happen in between.
+// A reconcilerState tracks a reconciler as it locks the record, queries the provider and writes the resolution. Other
+// moves can be interleaved between these phases.
 type reconcilerState struct {
 	stage        uint8
-	found        bool            // the provider knows of an effect
-	current      bool            // its own write is still the last one
-	step         stepID          // that it asks about
-	voidKeyLimit downstreamKeyID // it makes the provider reject the keys that are older than this one
+	found        bool            // the lookup found an effect
+	current      bool            // the record has not changed since the reconciler locked it
+	step         stepID          // the step being looked up
+	voidKeyLimit downstreamKeyID // the reconciler voids all keys older than this one
 }
 
-// A faultCounts counts the faults of each kind so far.
+// faultCounts tracks how many faults of each kind have been injected so far.
 type faultCounts struct{ crashes, calls, requests, errors, reconciliations, operatorActions, windows, clocks uint8 }
 
-// sortWorkers merges states that differ only in the order of workers, and returns the new order.
+// sortWorkers puts the workers and reconcilers in canonical order, so that states that differ only in their order are
+// equal. It returns each worker's previous index.
 func (s *worldState) sortWorkers() (order [3]uint8) {
 	order = [3]uint8{0, 1, 2}
 	codes := [3]uint64{s.workers[0].packBits(), s.workers[1].packBits(), s.workers[2].packBits()}
@@ -100,7 +102,7 @@ func (s *worldState) sortWorkers() (order [3]uint8) {
 	return order
 }
 
-// packBits packs a worker into one word: it orders workers and is hashed.
+// packBits packs the worker's state into one word for sorting and hashing.
 func (w *workerState) packBits() uint64 {
 	c := uint64(w.pendingClaimRecord)<<2 | uint64(w.stage)
 	c = c<<5 | uint64(w.pendingEvent)
@@ -118,7 +120,6 @@ func (r *reconcilerState) packBits() uint64 {
 
 func boolToUint64(b bool) uint64 { return uint64(boolToInt(b)) }
 
-// boolToInt is 1 for true.
 func boolToInt(b bool) uint8 {
 	if b {
 		return 1
@@ -126,7 +127,8 @@ func boolToInt(b bool) uint8 {
 	return 0
 }
 
-// hash tells states apart. The chance that a search of five million states confuses two is below 1 in 10,000.
+// hash returns a hash that identifies the state. In a search of five million states, the chance of a collision is below
+// 1 in 10,000.
 func (s *worldState) hash() uint64 { return s.faultsUsed.hash(s.hashWithoutFaultCounts()) }
 
 func (s *worldState) hashWithoutFaultCounts() uint64 {
@@ -175,7 +177,7 @@ func (w *workerState) dropClaim() {
 	w.orphaned = false
 }
 
-// noWorker stands in for a worker's index if the caller or the owner is none of the workers.
+// noWorker stands in for a worker's index when the caller or the owner is not a worker.
 const noWorker = -1
 
 // setOwner makes worker i the owner.
@@ -185,7 +187,7 @@ func (s *worldState) setOwner(i int) {
 	}
 }
 
-// endDelivery finishes a delivery or kills the process. Calls in flight stay in flight.
+// endDelivery resets the worker after a delivery finishes or the process crashes. In-flight calls may still arrive.
 func (w *workerState) endDelivery() {
 	rest := workerState{
 		deliveries: w.deliveries, late: w.late, lateStep: w.lateStep, lateKey: w.lateKey,
@@ -199,7 +201,7 @@ func (w *workerState) endDelivery() {
 	*w = rest
 }
 
-// isIdle reports whether nobody is at work, and no call is in flight.
+// isIdle reports whether all workers and reconcilers are idle and no call is in flight.
 func (s *worldState) isIdle() bool {
 	busy := func(w workerState) bool { return w.stage != idle || w.pendingClaimRecord != 0 || w.late }
 	return !slices.ContainsFunc(s.workers[:], busy) &&

@@ -7,31 +7,32 @@ import (
 	"github.com/claimonce/claimonce/internal/rules"
 )
 
-// This file models time for the model checker. The clock stands still, and the record's times move back instead. So
-// states that differ only in absolute time are equal, and the search can end.
+// This file models time. Instead of advancing the clock, the model moves the record's timestamps back. States that
+// differ only in absolute time are therefore equal, which allows the search to terminate.
 
-// Time passes by a tick (half the lease of a claim), a day, or a window (how long a finished record is kept). That
-// reaches the moments before, at and after each time that a rule checks.
+// Time advances by a tick (half a lease), a day, or a window (how long a finished record is kept). These jumps are
+// enough to reach the moments before, at and after every deadline that a rule checks.
 //
-// A lease ends just before its second tick, so its owner trusts it only at the first. Another worker sees it as over at
-// the fourth tick, or at the third if its clock is fast by the tolerated margin, maxClockSkew.
+// A lease expires just before its second tick, so its owner can rely on it only through the first. Other workers
+// consider it expired at the fourth tick, or at the third if their clock is ahead by maxClockSkew.
 const (
 	tick         = 10 * time.Second
 	maxClockSkew = tick
 	lease        = 2*tick - time.Millisecond
-	// Where timing is assumed to hold, a worker's pause and a request in flight each last at most a tick.
+	// In scenarios with bounded delays, a worker's pause and an in-flight request each last at most one tick.
 	lookupDelay    = maxClockSkew + 2*tick
-	reconcileLease = tick // a reconciler's lease
+	reconcileLease = tick
 	attention      = 24 * time.Hour
-	keyTTL         = 12 * time.Hour // of a provider that forgets
+	keyTTL         = 12 * time.Hour // how long a ForgetsKeys provider remembers a key
 	window         = 7 * 24 * time.Hour
 	day            = attention + 10*tick
 )
 
-// trusted is a lease in ticks: how long a worker may call the provider after it sent its claim or a renewal.
+// trusted is the lease duration in ticks. A worker may call the provider for this long after sending a claim or
+// renewal.
 const trusted = 2
 
-// fixedNow is an arbitrary whole second. Apply always sees this time.
+// fixedNow returns the model's current time, an arbitrary whole second that never changes.
 func fixedNow() time.Time { return time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC) }
 
 func newRules(attempts int, forgets bool) rules.Rules {
@@ -44,7 +45,7 @@ func newRules(attempts int, forgets bool) rules.Rules {
 	return r
 }
 
-// A relativeTime is a time of a record, counted from now.
+// A relativeTime is a record's timestamp, expressed as an offset from now.
 type relativeTime time.Duration
 
 const unset = relativeTime(1<<63 - 1)
@@ -73,8 +74,9 @@ func (r relativeTime) agedBy(d time.Duration) relativeTime {
 // clampMin merges all instants that are too old for any rule to tell apart.
 func (r relativeTime) clampMin(earliest relativeTime) relativeTime { return max(r, earliest) }
 
-// roundCoarsely reduces a distant deadline, a day or a window away, to ahead or past. Otherwise each tick toward it
-// would make a new state. So only a long time jump reaches it, and ticks never do.
+// roundCoarsely rounds a distant deadline (a day or a window away) to one of two values: ahead if it is later than
+// near, and past otherwise. Without this, every tick toward the deadline would create a new state. As a result, only a
+// long time jump can reach the deadline.
 func (r relativeTime) roundCoarsely(near, ahead, past relativeTime) relativeTime {
 	switch {
 	case r == unset:
@@ -85,13 +87,13 @@ func (r relativeTime) roundCoarsely(near, ahead, past relativeTime) relativeTime
 	return past
 }
 
-// exploreTimeJumps tries each span that may pass, and the deletion of an expired record.
+// exploreTimeJumps explores each way of advancing the clock, as well as the deletion of an expired record.
 func (m *model) exploreTimeJumps(s *worldState) {
 	if m.canAdvanceClock(s) {
 		n := *s
 		// windowJustEnded lasts for the one tick in which skewed clocks disagree on whether the record has expired.
-		// After that, old messages are rejected, so any message is a new operation. If the record may be forgotten
-		// (canExpire), the provider's count of effects therefore starts again.
+		// After that, old messages are rejected, so any message is a new operation. The provider's effect counts are
+		// therefore reset if the record is allowed to expire.
 		n.windowJustEnded = false
 		if s.windowJustEnded && m.recordOf(s).canExpire() {
 			n.bank = providerModel{}
@@ -114,8 +116,8 @@ func (m *model) exploreTimeJumps(s *worldState) {
 		}
 	}
 	expires := m.recordOf(s).expires
-	// Jump to just before the record's expiry, if its whole window is still ahead and nobody is at work. The scenario
-	// limits how often.
+	// Jump to just before the record expires, provided that its whole window remains and the system is idle. The
+	// scenario limits the number of these jumps.
 	if s.isIdle() && expires > relativeTime(window) && expires != unset && s.faultsUsed.windows < m.Windows {
 		n := *s
 		n.faultsUsed.windows++
@@ -136,7 +138,7 @@ func (s *worldState) deleteRecord() {
 	s.setOwner(noWorker)
 }
 
-// advanceTime lets a span pass for the record, and so many ticks for the workers.
+// advanceTime ages the record by p and the workers by the given number of ticks.
 func (m *model) advanceTime(s *worldState, p timeJump, ticks uint8) {
 	s.record = m.cache.recordAfterTimeJump(s.record, p)
 	for i := range s.workers {
@@ -144,21 +146,22 @@ func (m *model) advanceTime(s *worldState, p timeJump, ticks uint8) {
 		if w.pendingClaimRecord != 0 {
 			w.pendingClaimRecord = m.cache.recordAfterTimeJump(w.pendingClaimRecord, p)
 		}
-		// The ages matter only while the worker may still call the provider. They stop rising where no check tells them
-		// apart: at the lease's end, or a tick later if the worker may overrun its lease (ShortPause).
+		// The ages matter only while the worker may still call the provider. They are capped at the highest value that
+		// any check distinguishes: the lease duration, or one tick more if the worker may overrun its lease
+		// (ShortPause).
 		if w.stage != idle && w.needsValidLease() {
 			w.callAge = min(w.callAge+ticks, trusted)
 			w.confirmedWriteAge = min(w.confirmedWriteAge+ticks, trusted+boolToInt(m.Pause == ShortPause))
 		}
-		if w.late && m.Pause != AnyPause { // canAdvanceClock needs the age of a delayed request to limit it.
+		if w.late && m.Pause != AnyPause { // canAdvanceClock uses this age to bound the request's delay.
 			w.lateRequestAge += ticks
 		}
 	}
 }
 
-// canAdvanceClock reports whether a tick can pass without making anybody later than the scenario allows. A worker that
-// has checked its lease (acting) must have its effect within that lease, or one tick later under ShortPause. A delayed
-// provider request (late) must arrive within a tick. AnyPause lifts both limits.
+// canAdvanceClock reports whether a tick can pass without exceeding the scenario's limits on delays. A worker that has
+// checked its lease (acting) must perform its effect within that lease, or up to one tick later under ShortPause. A
+// delayed provider request (late) must arrive within a tick. AnyPause lifts both limits.
 func (m *model) canAdvanceClock(s *worldState) bool {
 	latest := [...]uint8{PauseWithinLease: trusted - 1, ShortPause: trusted}
 	return m.Pause == AnyPause || !slices.ContainsFunc(s.workers[:], func(w workerState) bool {
@@ -166,7 +169,7 @@ func (m *model) canAdvanceClock(s *worldState) bool {
 	})
 }
 
-// hasCallInFlight reports whether an effect or a claim may still land.
+// hasCallInFlight reports whether a provider request or a claim may still take effect.
 func (s *worldState) hasCallInFlight() bool {
 	return slices.ContainsFunc(s.workers[:], func(w workerState) bool {
 		return w.stage == acting || w.late || w.pendingClaimRecord != 0

@@ -20,7 +20,8 @@ type stateChecker struct {
 	seen    map[rules.State]bool
 }
 
-// CheckStates walks every reachable record. It adds their states to seen, and returns the first broken promise or "".
+// CheckStates visits every reachable record and adds its user-visible state to seen. It returns a description of the
+// first violated guarantee, or "" if there is none.
 func CheckStates(w Scenario, stateOf StateFunc, seen map[rules.State]bool) (broken string) {
 	c := stateChecker{newModel(w, ApplyProductionRules), stateOf, seen}
 	type situation struct {
@@ -51,7 +52,7 @@ func CheckStates(w Scenario, stateOf StateFunc, seen map[rules.State]bool) (brok
 	return broken
 }
 
-// checkRecord looks at a record now, at the last moment of its lease, and just afterwards.
+// checkRecord checks rec at the current time and, if it is in progress, just before and just after its lease expires.
 func (c stateChecker) checkRecord(rec store.Record, paid, unproven bool) string {
 	times := []time.Time{fixedNow()}
 	if end := rec.Lease.LockedUntil; rec.State == store.StateInProgress {
@@ -70,7 +71,7 @@ func (c stateChecker) checkRecord(rec store.Record, paid, unproven bool) string 
 func (c stateChecker) brokenPromise(rec store.Record, state rules.State, now time.Time, paid, unproven bool) string {
 	leased := rec.State == store.StateInProgress && !now.After(rec.Lease.LockedUntil)
 	repeatable := c.Mode == store.Rerun && c.handlerKind() == store.HandlerPlain && len(rec.Steps) == 0
-	// Another worker claims it, once its clock agrees with now.
+	// Simulate a claim by another worker, made maxClockSkew later to cancel out the allowance for clock skew.
 	event, _ := c.cache.buildRuleEvent(claim, workerStepReport{}).(rules.Claim)
 	event.Owner = theirs
 	next := c.cache.rules.Apply(&rec, event, now.Add(maxClockSkew))
@@ -97,7 +98,8 @@ func (c stateChecker) brokenPromise(rec store.Record, state rules.State, now tim
 	return ""
 }
 
-// checkExhaustion lets a running attempt fail. The model's messages have no ids, so this one is given one.
+// checkExhaustion fails a running attempt and checks the resulting state. It supplies a message ID, because the model's
+// messages have none.
 func (c stateChecker) checkExhaustion(rec store.Record) string {
 	failure := rules.ReleaseClaim{Owner: mine, Cause: rules.CauseNotCommitted, MessageID: "m"}
 	d := c.cache.rules.Apply(&rec, failure, fixedNow())

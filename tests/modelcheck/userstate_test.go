@@ -11,8 +11,9 @@ import (
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 
-// checkStates returns the first broken promise in the rows of the table that keep all invariants.
-// Pauses are short, as in withOperators. A request that lands after a lookup has found nothing is in no state.
+// checkStates checks the user-visible states for every row that upholds the invariants, and returns the first violated
+// guarantee. It allows only short pauses (see withOperators), because no state can account for a request that arrives
+// after a lookup has found nothing.
 func checkStates(stateOf modelcheck.StateFunc, seen map[rules.State]bool) string {
 	for _, r := range table() {
 		if r.breaks != 0 || r.beside&modelcheck.NoFalseNothing != 0 {

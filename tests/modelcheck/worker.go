@@ -9,13 +9,14 @@ import (
 // the call, and stores the outcome. A write may lose its response, a claim may arrive late, and the worker may die.
 // Each possibility is a move: it changes a copy of the state, and passes that to m.emit.
 //
-// A claim lasts for a lease. The worker starts a provider call only while its last confirmed write is younger than
-// trusted, the lease's length, because another worker may take over later.
+// A claim is valid for the duration of its lease, after which another worker may take over. A worker therefore starts a
+// provider call only if its last confirmed write is less than one lease duration (trusted) old.
 //
-// A worker is idle, calling (the store), running (its handler, before a step) or acting (past its last lease check, and
-// about to have its effect). s.faultsUsed counts each kind of fault, up to the scenario's limit, such as m.Crashes.
+// A worker is in one of four stages: idle, calling (waiting for the store), running (in its handler, before a step) or
+// acting (past its last lease check and about to perform its effect). s.faultsUsed counts the faults of each kind,
+// which are capped by scenario limits such as m.Crashes.
 
-// workerMoves tries the next moves of worker i.
+// workerMoves explores the possible next moves of worker i.
 func (m *model) workerMoves(s *worldState, i int) {
 	w := &s.workers[i]
 	switch w.stage {
@@ -41,7 +42,7 @@ func (m *model) workerMoves(s *worldState, i int) {
 		n := *s
 		n.faultsUsed.crashes++
 		n.workers[i].endDelivery()
-		m.emit(move{actor: int8(i), description: "dies"}, n) //nolint:gosec // one of three
+		m.emit(move{actor: int8(i), description: "dies"}, n) //nolint:gosec // i < 3
 	}
 	m.exploreLeaseRenewal(s, i)
 }
@@ -69,7 +70,7 @@ func (w *workerState) needsValidLease() bool {
 	return w.stage != calling || w.pendingEvent == claim || w.pendingEvent == startStep
 }
 
-// callStoreNow makes a call at once. Delaying it would reach no new state.
+// callStoreNow makes a store call as part of the current move, because delaying it would not reach any new state.
 func (m *model) callStoreNow(s *worldState, i int, v eventKind) {
 	s.workers[i].setNextStoreCall(v)
 	m.callStore(s, i)
@@ -79,15 +80,16 @@ func (m *model) callStoreNow(s *worldState, i int, v eventKind) {
 func (m *model) scheduleStoreCall(s *worldState, i int, v eventKind, does string) {
 	n := *s
 	n.workers[i].setNextStoreCall(v)
-	m.emit(move{actor: int8(i), description: does}, n) //nolint:gosec // one of three
+	m.emit(move{actor: int8(i), description: does}, n) //nolint:gosec // i < 3
 }
 
-// exploreLeaseRenewal renews the lease until the outcome is written. A failed renewal is the same as none.
+// exploreLeaseRenewal explores a lease renewal by worker i, which can happen until the outcome is written. Failed
+// renewals are not modeled, because they are equivalent to not renewing.
 func (m *model) exploreLeaseRenewal(s *worldState, i int) {
 	w := &s.workers[i]
 	old := m.recordOf(s).lockedUntil < relativeTime(lease)
-	// Only the owner renews, and only once some of the lease has passed. It does not while it waits for a claim or a
-	// StartStep, or while it gives back a claim whose handler never ran (neverStarted).
+	// Only the owner renews, and only after part of the lease has elapsed. It does not renew while it is waiting for a
+	// claim or a StartStep, or while it is releasing a claim whose handler never ran (neverStarted).
 	if !w.isOwner || !old || w.stage == calling && (w.needsValidLease() || w.pendingEvent == neverStarted) {
 		return
 	}
@@ -100,39 +102,40 @@ func (m *model) exploreLeaseRenewal(s *worldState, i int) {
 	}
 }
 
-// storeCallMove describes a store call of worker i.
+// storeCallMove returns the move for a store call by worker i.
 func storeCallMove(i int, v eventKind, a ruleDecision, c clockSkew) move {
-	return move{actor: int8(i), verb: v, result: a.outcome, clock: c, broken: a.broken} //nolint:gosec // one of three
+	return move{actor: int8(i), verb: v, result: a.outcome, clock: c, broken: a.broken} //nolint:gosec // i < 3
 }
 
-// movesBeforeStep tries the moves of a handler before a step.
+// movesBeforeStep explores the moves of a handler that is about to start a step.
 func (m *model) movesBeforeStep(s *worldState, i int) {
 	n := *s
-	// A provider call is recorded first. A transaction needs no step, because a crash rolls its effect back.
+	// A provider call must be recorded as a step before it is made. A transaction needs no step, because a crash rolls
+	// back its effect.
 	if m.Provider != Transaction {
 		m.callStoreNow(&n, i, startStep)
 	} else if n.workers[i].confirmedWriteAge < trusted {
 		n.workers[i].stage = acting
-		m.emit(move{actor: int8(i), description: "opens its transaction"}, n) //nolint:gosec // one of three
+		m.emit(move{actor: int8(i), description: "opens its transaction"}, n) //nolint:gosec // i < 3
 	}
-	if s.workers[i].confirmedWriteAge >= trusted { // its context has ended
+	if s.workers[i].confirmedWriteAge >= trusted { // The lease has expired, which cancels the handler's context.
 		n = *s
 		m.callStoreNow(&n, i, plainError)
 		return
 	}
-	// The claim has already recorded this step's start. The worker goes to the provider without another write, so it
+	// The claim has already recorded this step's start. The worker calls the provider without another write, so it
 	// would not notice a takeover.
 	if s.workers[i].stepStarted {
 		n = *s
 		n.workers[i].stepStarted = false
 		n.workers[i].stage = acting
-		m.emit(move{actor: int8(i), description: "relies on its claim's step record"}, n) //nolint:gosec // one of three
+		m.emit(move{actor: int8(i), description: "relies on its claim's step record"}, n) //nolint:gosec // i < 3
 	}
 	if s.faultsUsed.errors == m.Errors {
 		return
 	}
-	// The handler's own code fails, with each kind of error. plainError leaves open whether there was an effect,
-	// drained comes during shutdown, notCommitted denies an effect, and fail is permanent. The last three give up.
+	// Make the handler's own code fail with each kind of error: plainError (the effect is unknown), drained (during
+	// shutdown), notCommitted (no effect) and fail (permanent). The last three entries are wrapped in GiveUp.
 	reports := [...]eventKind{plainError, drained, notCommitted, fail, lastPlainError, lastNotCommitted, lastDecline}
 	for _, v := range reports {
 		n = *s
@@ -141,16 +144,16 @@ func (m *model) movesBeforeStep(s *worldState, i int) {
 	}
 }
 
-// startHandler starts a winning worker's handler, if its lease can still be trusted.
+// startHandler starts worker i's handler after a successful claim, provided that the lease is still valid.
 func (m *model) startHandler(s *worldState, i int) {
 	w := &s.workers[i]
 	w.confirmedWriteAge = w.callAge
 	v, step := m.skipStoredSteps(m.recordOf(s))
 	switch {
-	case w.confirmedWriteAge >= trusted: // The claim's response took a whole lease, so the worker gives it back.
+	case w.confirmedWriteAge >= trusted: // The lease expired before the response arrived, so release the claim.
 		w.setNextStoreCall(neverStarted)
 		return
-	case v != startStep: // Earlier attempts have ended all the steps to run. Only the outcome is left to write.
+	case v != startStep: // Earlier attempts finished all the steps, so only the outcome is left to write.
 		w.setNextStoreCall(v)
 		return
 	case m.isJob() && m.Provider != Transaction: // A job records no step before its effect.
@@ -169,7 +172,7 @@ func (m *model) startHandler(s *worldState, i int) {
 	w.hasUnconfirmedWrite = false
 }
 
-// callStore makes the store call that worker i waits for. Delaying it models a slow or retried call.
+// callStore makes the store call that worker i is waiting on. Delaying it models a slow or retried call.
 func (m *model) callStore(s *worldState, i int) {
 	w := &s.workers[i]
 	// The write was stored, but its response was lost. The worker retries and recognizes its own write, or gives up.
@@ -208,7 +211,7 @@ func (m *model) callStore(s *worldState, i int) {
 		d := storeCallMove(i, w.pendingEvent, a, c)
 		d.description = "gets no response, though it was written"
 		m.emit(d, lost)
-		// A winning claim may also be delayed before it is stored. The model tracks one such claim for each worker.
+		// A successful claim may also be delayed before it is stored. The model tracks one such claim for each worker.
 		if w.pendingEvent == claim && a.outcome == outcome.Claimed && w.pendingClaimRecord == 0 {
 			late := before
 			late.faultsUsed.calls++
@@ -216,7 +219,7 @@ func (m *model) callStore(s *worldState, i int) {
 			l.pendingClaimRecord = a.next
 			l.claimExpectsRecord = m.hasLiveRecord(&late)
 			const does = "gets no response to its claim, which is still on its way"
-			m.emit(move{actor: int8(i), description: does, clock: c}, late) //nolint:gosec // one of three
+			m.emit(move{actor: int8(i), description: does, clock: c}, late) //nolint:gosec // i < 3
 		}
 	}
 }
@@ -227,8 +230,9 @@ func (m *model) hasLiveRecord(s *worldState) bool {
 	return s.record != absent && (x == unset || x > 0)
 }
 
-// storeCallOutcome returns the outcome of a call that landed. A claim may write without winning: it can mark an
-// interrupted attempt as unknown (Pending), back off after a repeated crash, or find the attempts used up.
+// storeCallOutcome returns the outcome of a call whose write was applied. A claim may write without acquiring the
+// lease: it can mark an interrupted attempt as unknown, back off after a repeated crash, or find the attempts
+// exhausted.
 func (m *model) storeCallOutcome(s *worldState, v eventKind) outcome.Outcome {
 	state := m.recordOf(s).state
 	switch {
@@ -244,8 +248,8 @@ func (m *model) storeCallOutcome(s *worldState, v eventKind) outcome.Outcome {
 	return outcome.Exhausted
 }
 
-// abandonClaim lets a worker stop waiting for the store's response, and withdraw its claim. That takes one more call,
-// which may fail too.
+// abandonClaim explores the moves in which worker i stops waiting for the store's response and withdraws its claim. The
+// withdrawal is another store call, which may also fail.
 func (m *model) abandonClaim(s *worldState, i int) {
 	w := &s.workers[i]
 	switch {
@@ -253,10 +257,11 @@ func (m *model) abandonClaim(s *worldState, i int) {
 		m.returnFromHandler(s, i, plainError, notStarted, "gives up waiting for StartStep")
 		return
 	case w.pendingEvent != claim:
-		return // an outcome is tried until it lands, is rejected, or the process ends
+		return // An outcome write is retried until it succeeds or is rejected, or the process exits.
 	}
-	// The withdrawal names the condition of the unanswered claim, so that the rules can keep it from landing later: an
-	// outdated revision (withdrawBefore), the current one (withdrawKnown), or no record (withdraw).
+	// The withdrawal carries the precondition of the unanswered claim, so that the rules can prevent the claim from
+	// being applied later. The precondition is an outdated revision (withdrawBefore), the current one (withdrawKnown),
+	// or no record (withdraw).
 	v := withdrawBefore
 	if w.pendingClaimRecord != 0 && w.claimExpectsRecord {
 		v = withdrawKnown
@@ -269,7 +274,7 @@ func (m *model) abandonClaim(s *worldState, i int) {
 	m.emit(storeCallMove(i, v, a, noSkew), n)
 	n = *s
 	n.workers[i].endDelivery()
-	m.emit(move{actor: int8(i), description: "gives up its claim, and cannot say so"}, n) //nolint:gosec // one of three
+	m.emit(move{actor: int8(i), description: "gives up its claim, and cannot say so"}, n) //nolint:gosec // i < 3
 }
 
 // handleStoreResponse applies the store's response to a worker.
@@ -280,13 +285,13 @@ func (m *model) handleStoreResponse(s *worldState, i int, a ruleDecision, c cloc
 	case w.pendingEvent == startStep:
 		m.handleStepStarted(s, i, a)
 		if a.outcome == outcome.NotAllowed {
-			d.broken |= NoneStranded // An invariant is broken: a correct handler is denied its step, and is stuck.
+			d.broken |= NoneStranded // A correct handler was not allowed to start its step, so it is stuck.
 		}
 	case w.pendingEvent == claim && a.outcome == outcome.Claimed:
 		m.startHandler(s, i)
 	case w.pendingEvent == claim && a.outcome == outcome.Unknown && w.isOwner:
-		// Its claim had won, but was taken for a crash and marked unknown before the worker learned that. The worker
-		// reports that its handler never ran.
+		// The claim succeeded, but before the worker found out, the attempt was mistaken for a crash and marked
+		// unknown. The worker reports that its handler never ran.
 		w.setNextStoreCall(neverStarted)
 	default:
 		w.endDelivery()
@@ -302,7 +307,7 @@ func (m *model) handleStepStarted(s *worldState, i int, a ruleDecision) {
 		w.confirmedWriteAge = min(w.confirmedWriteAge, w.callAge)
 		w.previousStepUnsaved = false
 	}
-	// The worker must not call the provider if the step was refused, or if the response came after its lease ended.
+	// The worker must not call the provider if the step was refused, or if the response came after its lease expired.
 	// Another worker may have taken over by then.
 	if !applied || w.confirmedWriteAge >= trusted {
 		w.setNextStoreCall(plainError)
@@ -314,9 +319,9 @@ func (m *model) handleStepStarted(s *worldState, i int, a ruleDecision) {
 	w.callAge = 0
 	w.hasUnconfirmedWrite = false
 	w.key = m.recordOf(s).downstreamKey(w.step)
-	// A payout releases the reserved money if its transfer is declined. But if an earlier request may have paid, the
-	// provider's refusal of this one proves nothing, and the step stays in doubt. Like the real worker, ask the rules
-	// how they would record a refusal. The trial renewal only carries that report; shapes holds the records by id.
+	// A payout releases the reserved money if its transfer is declined. However, if an earlier request may have paid, a
+	// rejection of this one proves nothing, and the step stays in doubt. As the real worker does, ask the rules how
+	// they would record a rejection. The renewal is a dry run that serves only to carry the step's outcome.
 	if m.Payout {
 		rejected := m.cache.decideWithStepProgress(workerStepReport{step: w.step, stepResult: declined}, s.record,
 			renew, true,
@@ -330,7 +335,7 @@ func (m *model) deliverLateCalls(s *worldState, i int) {
 	w := &s.workers[i]
 	if w.pendingClaimRecord != 0 {
 		n := *s
-		waits := !w.orphaned // If the worker has died or given up, the claim lands with a token that nobody holds.
+		waits := !w.orphaned // If the worker died or gave up, the claim is stored with a token that nobody holds.
 		record := w.pendingClaimRecord
 		m.setRecord(&n, record, ownedByNobody, i)
 		if waits {
@@ -339,10 +344,10 @@ func (m *model) deliverLateCalls(s *worldState, i int) {
 		}
 		m.emit(move{actor: theNetwork, description: "a claim arrives late"}, n)
 	}
-	if w.late { // A provider request has timed out for the worker, but is still on its way.
+	if w.late { // A provider request timed out at the worker but is still in flight.
 		n := *s
-		// It pays, unless a reconciler has meanwhile had the provider block (void) its key, or the provider recognizes
-		// the key as a repeat.
+		// The request takes effect unless a reconciler has voided its key in the meantime or the provider recognizes it
+		// as a duplicate.
 		n.bank[w.lateStep].executeUnlessVoid(m.Provider, w.lateKey)
 		l := &n.workers[i]
 		l.late = false

@@ -29,7 +29,8 @@ func TestMain(m *testing.M) {
 
 var rewrite = flag.Bool("rewrite", false, "rewrite testdata/costs.md")
 
-// Every number of the table is what the path costs, in requests and in units of capacity as DynamoDB bills them.
+// The test runs each path and checks its expected cost, measured in requests and in the capacity units that DynamoDB
+// bills.
 func TestCostsOfPaths(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -101,7 +102,8 @@ func TestDeployingPageShowsTheCommonCosts(t *testing.T) {
 	}
 }
 
-// docs/deploying.md gives this rule for large results. These cannot be compressed, so they are stored at full size.
+// The test checks the cost formula for large results in docs/deploying.md. It uses incompressible results so that they
+// are stored at full size.
 func TestWriteUnitsFollowTheFormula(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{0, 100, 400, 2000, 10_000, 100_000} {
@@ -130,8 +132,8 @@ func TestWriteUnitsFollowTheFormula(t *testing.T) {
 	}
 }
 
-// A worker's outbox messages are another worker's operations: sent twice, each runs once, with key, tenant and time
-// by default settings.
+// A downstream worker must be able to read the key, tenant and creation time of an outbox message from the default
+// attributes. Each message is sent twice and must run once.
 func TestOutboxMessagesAreNextWorkersOperations(t *testing.T) {
 	t.Parallel()
 	for _, fifo := range []bool{false, true} {
@@ -149,7 +151,7 @@ func TestOutboxMessagesAreNextWorkersOperations(t *testing.T) {
 			if err := h.do(1, sends(to)); err != nil {
 				t.Fatal(err)
 			}
-			<-time.After(6 * time.Minute) // past what a FIFO queue remembers: the copies are delivered
+			<-time.After(6 * time.Minute) // Wait out the FIFO deduplication interval so that duplicates are delivered.
 			sent.Replayed = true
 			if err := sender.Send(t.Context(), sent); err != nil {
 				t.Fatal(err)
@@ -168,8 +170,8 @@ func TestOutboxMessagesAreNextWorkersOperations(t *testing.T) {
 	}
 }
 
-// receive runs a worker with default settings until it has settled that many deliveries, and returns the keys that
-// it ran.
+// receive runs a worker with default settings until it has settled the given number of deliveries, and returns the keys
+// for which the handler ran.
 func (h *harness) receive(url string, deliveries int) (ran []string) {
 	h.t.Helper()
 	source, err := sqs.New(h.queues, url, sqs.Config{})

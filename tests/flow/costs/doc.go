@@ -1,3 +1,3 @@
-// Package costs counts what each path through this module costs on DynamoDB and SQS.
-// testdata/costs.md lists all paths, and docs/deploying.md shows the common ones.
+// Package costs measures the DynamoDB and SQS cost of each code path in this module. testdata/costs.md lists all paths,
+// and docs/deploying.md shows the common ones.
 package costs

@@ -25,12 +25,12 @@ import (
 
 const (
 	table    = "records"
-	ownTable = "entries" // of the application
+	ownTable = "entries" // the application's own table
 
-	sourceName = "refund-requests" // An open record holds it.
+	sourceName = "refund-requests" // stored in unfinished records, so it counts toward their size
 )
 
-// A harness is a table and two queues in the process.
+// A harness provides DynamoDB tables and two SQS queues on an in-process emulator.
 type harness struct {
 	t              testing.TB
 	server         *awstest.Server
@@ -43,11 +43,11 @@ type harness struct {
 	consumer       *consumer.Consumer
 	recovery       dedupe.Recovery
 	labels         map[string]string
-	standard, fifo string // URLs
+	standard, fifo string // queue URLs
 	send           func(context.Context, store.OutboxBatch) error
 }
 
-// inBubble runs a test on fake time.
+// inBubble runs f with a new harness inside a synctest bubble, which uses a fake clock.
 func inBubble(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { f(t, newHarness(t)) })
@@ -105,10 +105,9 @@ func (h *harness) makeQueue(name string, attributes map[string]string) string {
 	return aws.ToString(out.QueueUrl)
 }
 
-// handler is what one operation does.
 type handler func(context.Context, *dedupe.Operation) (string, error)
 
-// do runs an operation, or a duplicate of it.
+// do runs fn as an operation. The key is fixed, so later calls are duplicates or retries of the first.
 func (h *harness) do(amount int, fn handler) error {
 	h.t.Helper()
 	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "01JH0000000000000000000000"}
@@ -117,7 +116,7 @@ func (h *harness) do(amount int, fn handler) error {
 	return err
 }
 
-// cost is what was asked of DynamoDB and SQS, in requests and in units of capacity.
+// A cost is an amount of DynamoDB and SQS usage, in requests and capacity units.
 type cost struct {
 	requests           int
 	write, read, index float64
@@ -133,7 +132,7 @@ func (h *harness) total() cost {
 	}
 }
 
-// costOf is what f costs.
+// costOf runs f and returns the cost that it incurred.
 func (h *harness) costOf(f func()) cost {
 	before := h.total()
 	f()

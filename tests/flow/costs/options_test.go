@@ -23,7 +23,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// apart are the paths that write beside a record, or read beside the list.
+// apart returns the paths that use a transaction, a blob store or a table scan.
 func apart() []path {
 	return []path{
 		{
@@ -81,7 +81,7 @@ func writesEntry(_ context.Context, op *dedupe.Operation) (string, error) {
 	return "booked", dynamo.Tx(op, entry("entry"), entry("balance"))
 }
 
-// taken makes an entry that rejects the next.
+// taken creates the application's items in advance, so that the next transaction fails its condition check.
 func (h *harness) taken() {
 	key := dedupe.Key{Operation: "refund", ID: "another"}
 	_, err := dedupe.Do(h.t.Context(), h.client, key, []byte("1"), h.recovery, writesEntry)
@@ -90,7 +90,7 @@ func (h *harness) taken() {
 	}
 }
 
-// shelf is a blob store in memory: what it costs is its own server's matter.
+// shelf is an in-memory blob store. Blob storage is billed separately, so its cost is not counted.
 type shelf struct {
 	mu    sync.Mutex
 	blobs map[string][]byte
@@ -141,7 +141,7 @@ func scans(h *harness) {
 	}
 }
 
-// readFirst lists the paths of a store with ReadFirst.
+// readFirst returns the paths for a store with ReadFirst enabled.
 func readFirst() []path {
 	return []path{
 		{
@@ -174,7 +174,7 @@ func (h *harness) withStore(cfg dynamo.Config) {
 
 const auditTable = "trail"
 
-// audited are the paths that write or read an audit trail.
+// audited returns the paths that write or read an audit trail.
 func audited() []path {
 	return []path{
 		{
@@ -202,7 +202,7 @@ func withTrail(h *harness) {
 	}
 }
 
-// audit runs an operation with a trail. The trail has details if the operation has labels.
+// audit runs an operation with an audit trail. It sets IncludeDetails if the operation has labels.
 func (h *harness) audit(fn handler) {
 	trail, err := audit.New(h.trail, audit.Config{IncludeDetails: h.labels != nil})
 	if err != nil {
@@ -214,7 +214,7 @@ func (h *harness) audit(fn handler) {
 	}
 }
 
-// busyDay stores one real outcome 2,500 times.
+// busyDay fills the audit trail with 2,500 copies of a real outcome.
 func busyDay(h *harness) {
 	withTrail(h)
 	h.audit(inSteps(1))

@@ -25,7 +25,7 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-// A path is one way through the module. before is not counted.
+// A path is a code path and its expected cost. Only run is measured; before is optional setup.
 type path struct {
 	name        string
 	before, run func(h *harness)
@@ -111,7 +111,7 @@ func lost(ctx context.Context, op *dedupe.Operation) (string, error) {
 	return dedupe.Step(ctx, op, "charge", func(context.Context, string) (string, error) { return "", errDeclined })
 }
 
-// inProgress runs a duplicate inside the first run.
+// inProgress delivers a duplicate while the first attempt is still running.
 func (h *harness) inProgress() {
 	_ = h.do(1, func(context.Context, *dedupe.Operation) (string, error) {
 		_ = h.do(1, small)
@@ -131,7 +131,8 @@ func sends(to string) handler {
 	}
 }
 
-// large is stored uncompressed, because the size of gzip's output depends on the version of Go.
+// large returns a 10 KiB result. It is stored uncompressed, because the size of gzip's output depends on the Go
+// version.
 func large(context.Context, *dedupe.Operation) (string, error) {
 	return strings.Repeat("x", 10<<10), nil
 }
@@ -150,7 +151,7 @@ func incompressible(n int) string {
 	return base64.StdEncoding.EncodeToString(b)
 }
 
-// recovery are the paths of what went wrong, and of what takes long.
+// recovery returns the paths that involve lease renewal, expiry, a crash or reconciliation.
 func recovery() []path {
 	return []path{
 		{"operation that takes 25 s: claim, renewal, completion", nil, runs(slow), cost{requests: 3, write: 3}},
@@ -195,7 +196,7 @@ func slow(context.Context, *dedupe.Operation) (string, error) {
 	return "re_1", nil
 }
 
-// dies is a claim of which nothing is heard again.
+// dies simulates a crashed worker by claiming the key and letting the lease expire.
 func dies(h *harness) {
 	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "01JH0000000000000000000000"}
 	eng := dedupetest.EngineOf(dedupetest.NewClient(h.t, h.store, h.recovery,
@@ -215,7 +216,8 @@ func lostLongAgo(h *harness) {
 	time.Sleep(10 * time.Minute)
 }
 
-// lookup asks find about the step "charge" and its iterations, and about the Call "refund".
+// lookup returns a recovery that uses find to look up the step "charge", including its iterations, and the Call
+// "refund".
 func lookup(find reconcile.LookupFunc) dedupe.Recovery {
 	return reconcile.Lookup(time.Minute, reconcile.Step("charge", find), reconcile.Step("refund", find))
 }
@@ -228,7 +230,7 @@ func found(context.Context, reconcile.Query) (string, bool, error) { return prov
 
 func notFound(context.Context, reconcile.Query) (string, bool, error) { return "", false, nil }
 
-// looksUp is one pass over the list.
+// looksUp returns a function that runs one reconciler pass over the attention list, without a table scan.
 func looksUp(find reconcile.LookupFunc) func(*harness) {
 	return func(h *harness) {
 		cfg := reconcile.Config{ScanInterval: reconcile.NeverScan}
@@ -242,10 +244,10 @@ func looksUp(find reconcile.LookupFunc) func(*harness) {
 	}
 }
 
-// providerID is as long as the id of a refund at Stripe.
+// providerID has the same length as a Stripe refund ID.
 const providerID = "re_1Nispe2eZvKYlo2Cd31jOCgZ"
 
-// steps lists the paths of operations with steps, and with as many labels as fit.
+// steps returns the paths for operations that have steps and labels of the maximum total size.
 func steps() []path {
 	sameKey := func(h *harness) { labeled(h); h.recovery = dedupe.SameKey(24 * time.Hour) }
 	return []path{
@@ -274,7 +276,7 @@ func labeled(h *harness) {
 	}
 }
 
-// inSteps is a handler with n steps, which all succeed.
+// inSteps returns a handler with n steps, which all succeed.
 func inSteps(n int) handler {
 	pay := func(context.Context, string) (string, error) { return providerID, nil }
 	return func(ctx context.Context, op *dedupe.Operation) (id string, err error) {
@@ -285,7 +287,7 @@ func inSteps(n int) handler {
 	}
 }
 
-// calls lists the paths of messages whose handler is a consumer.Call.
+// calls returns the paths for messages whose handler is a consumer.Call.
 func calls() []path {
 	paid := delivers(refundBody, 0, "")
 	withLookup := func(h *harness) { h.withCall(reconcile.Lookup(time.Minute, undecided), nil) }
@@ -316,15 +318,15 @@ const (
 	tooOld     = 30 * 24 * time.Hour
 )
 
-// callLostLongAgo leaves a Call whose provider has not responded. It is time to ask about it.
+// callLostLongAgo runs a Call whose provider request times out, then waits until a lookup is due.
 func callLostLongAgo(h *harness) {
 	h.withCall(reconcile.Lookup(time.Minute, undecided), context.DeadlineExceeded)
 	h.deliver(refundBody, 0)
 	time.Sleep(10 * time.Minute)
 }
 
-// withCall gives the harness a consumer of its standard queue, whose provider responds with failure,
-// or pays if that is nil.
+// withCall sets up a consumer on the harness's standard queue. Its provider call returns failure, or succeeds if
+// failure is nil.
 func (h *harness) withCall(recovery dedupe.Recovery, failure error) {
 	h.t.Helper()
 	quiet := slog.New(slog.DiscardHandler)
@@ -339,12 +341,13 @@ func (h *harness) withCall(recovery dedupe.Recovery, failure error) {
 	})
 	h.need(err)
 	h.client = h.consumer.Dedupe()
-	// The first batch checks the configuration, which is no cost of a message.
+	// The first batch triggers the startup checks. Run them now so that they don't count toward a message's cost.
 	_, err = h.consumer.HandleBatch(h.t.Context(), nil)
 	h.need(err)
 }
 
-// delivers is one message that is acked, or else dead-lettered for the reason.
+// delivers returns a function that delivers one message and checks that it is dead-lettered with the given reason, or
+// acked if reason is empty.
 func delivers(body string, age time.Duration, reason string) func(*harness) {
 	return func(h *harness) {
 		e := h.deliver(body, age)
@@ -354,7 +357,7 @@ func delivers(body string, age time.Duration, reason string) func(*harness) {
 	}
 }
 
-// deliver sends a message, and lets the consumer handle it.
+// deliver sends a message and has the consumer handle it.
 func (h *harness) deliver(body string, age time.Duration) consumer.Event {
 	h.t.Helper()
 	attribute := func(s string) types.MessageAttributeValue {

@@ -26,11 +26,12 @@ import (
 
 const (
 	scanTarget = 24 * time.Hour
-	// These are the Terraform module's schedule, and its timeout less the adapter's reserve.
+	// These match the Terraform module: its schedule, and its Lambda timeout minus the time that the adapter reserves.
 	lambdaInterval, lambdaTime = 5 * time.Minute, 23 * time.Second
 )
 
-// This benchmark is a test, because only a test can have fake time. It uses the real store and the default settings.
+// This benchmark is written as a test because synctest's fake clock is available only in tests. It uses the real store
+// with default settings.
 func TestScanKeepsUpWithALargeTable(t *testing.T) {
 	if basetest.Race {
 		basetest.SkipToJob(t, "release/bench", "too slow under the race detector")
@@ -69,7 +70,7 @@ func scanInContainer(t *testing.T, s *dynamo.Store) reconcile.Backlog {
 	return r.Backlog()
 }
 
-// scanOnLambda makes every start a cold one.
+// scanOnLambda simulates scheduled Lambda invocations, each of which is a cold start.
 func scanOnLambda(t *testing.T, s *dynamo.Store) (last reconcile.Backlog) {
 	for began := time.Now(); last.ScannedAt.IsZero() && time.Since(began) < scanTarget; {
 		next, r := time.After(lambdaInterval), defaultReconciler(t, s)

@@ -34,13 +34,13 @@ func refundKey(n int) dedupe.Key {
 
 func refundID(n int) string { return fmt.Sprintf("re_%024d", n) }
 
-// A sample is what real refunds have shown.
+// A sample holds a record and a cost measurement obtained by running refunds through the real store.
 type sample struct {
 	record    store.Record
-	readUnits float64 // of a comparison with a million such records
+	readUnits float64 // extrapolated cost of comparing a million such records
 }
 
-// takeSample runs real refunds with labels on DynamoDB, and compares them.
+// takeSample runs labeled refunds through the DynamoDB store and measures the cost of comparing them with a statement.
 func takeSample(tb testing.TB) sample {
 	tb.Helper()
 	h := newHarness(tb)
@@ -66,7 +66,8 @@ func takeSample(tb testing.TB) sample {
 	return sample{rec, spent.read * million / sampled}
 }
 
-// compareRefunds reads a statement of the first refunds from CSV, and compares it. The last one was paid twice.
+// compareRefunds generates a CSV statement with the given number of refunds and compares it with the records. The
+// statement shows the last refund as paid twice.
 func compareRefunds(tb testing.TB, client *dedupe.Client, refunds int) {
 	tb.Helper()
 	file, export := io.Pipe()
@@ -88,14 +89,16 @@ func compareRefunds(tb testing.TB, client *dedupe.Client, refunds int) {
 	adminClient := admin.Client{Dedupe: client}
 	statement := compare.Statement{Scope: compare.Scope{Operation: "refund"}, Lines: lines, ScanRate: math.Inf(1)}
 	found, err := compare.Run(tb.Context(), adminClient.Dedupe, statement)
-	// Without a period, it must keep each step that has no line. That takes the most memory.
+	// The statement has no period, so the comparison must keep every step that has no matching line. This is the worst
+	// case for memory use.
 	if !errors.Is(err, compare.ErrInconclusive) || found.Matched != refunds-1 || len(found.Discrepancies) != 1 {
 		tb.Fatalf("got %d agreed, %d differences and %v; want all but one agreed",
 			found.Matched, len(found.Discrepancies), err)
 	}
 }
 
-// A generated store makes up a million refunds page by page, one every two seconds. It holds none of them.
+// generated is a fake store that lists a million refunds, with timestamps two seconds apart. It builds each page on
+// demand instead of holding the records in memory.
 type generated struct {
 	store.Store
 
@@ -105,7 +108,7 @@ type generated struct {
 func (g generated) Describe() store.Capabilities { return store.Capabilities{List: g.List} }
 
 func (g generated) List(_ context.Context, q store.Query) (store.Page, error) {
-	const pageSize = 2000 // about a page of DynamoDB
+	const pageSize = 2000 // roughly the number of records in a DynamoDB page
 	first, _ := strconv.Atoi(q.Cursor)
 	page := store.Page{Scanned: pageSize}
 	for n := first; n < first+pageSize; n++ {
@@ -122,8 +125,8 @@ func (g generated) List(_ context.Context, q store.Query) (store.Page, error) {
 	return page, nil
 }
 
-// BenchmarkCompareAMillion fails above 500 MiB. A day's statement is no easier than the month's: without a period,
-// each record that has no line waits for the end of the scan.
+// BenchmarkCompareAMillion fails if the process uses more than 500 MiB. A daily statement is as demanding as a monthly
+// one, because without a period, every record that has no matching line stays in memory until the scan finishes.
 func BenchmarkCompareAMillion(b *testing.B) {
 	s := takeSample(b)
 	client, err := dedupe.NewClient(generated{like: s.record}, dedupe.Config{})
@@ -136,7 +139,7 @@ func BenchmarkCompareAMillion(b *testing.B) {
 				compareRefunds(b, client, lines)
 			}
 			var memory runtime.MemStats
-			runtime.ReadMemStats(&memory) // Sys never falls, so it is at least the peak of the whole process.
+			runtime.ReadMemStats(&memory) // Sys never decreases, so it is an upper bound on the process's peak usage.
 			b.ReportMetric(float64(memory.Sys>>20), "MiB")
 			b.ReportMetric(s.readUnits, "read-units")
 			if memory.Sys > maxMemory {

@@ -9,7 +9,7 @@ func scenarios() map[string]rollingdeploy.Scenario {
 	return basetest.UsualOrExhaustive(smallScenarios(), largeScenarios())
 }
 
-// smallScenarios are what go test tries.
+// smallScenarios returns the scenarios for a regular test run.
 func smallScenarios() map[string]rollingdeploy.Scenario {
 	return map[string]rollingdeploy.Scenario{
 		"two attempts": {Versions: growing(), Attempts: 2, Voids: 1},
@@ -31,7 +31,8 @@ func smallScenarios() map[string]rollingdeploy.Scenario {
 	}
 }
 
-// largeScenarios are what make exhaustive tries. All troubles with all versions would need too much time.
+// largeScenarios returns the scenarios for make exhaustive. Each covers only some faults or versions, because combining
+// them all would take too long.
 func largeScenarios() map[string]rollingdeploy.Scenario {
 	return map[string]rollingdeploy.Scenario{
 		"any number of attempts": {Versions: reworked(), Voids: 1},
@@ -47,7 +48,7 @@ func largeScenarios() map[string]rollingdeploy.Scenario {
 	}
 }
 
-// reworked adds the versions that rename or move a step.
+// reworked returns the basic set of versions plus those that rename or move a step.
 func reworked() []rollingdeploy.Version {
 	return append(growing(), everyRecovery(rollingdeploy.Renamed, rollingdeploy.BookFirst)...)
 }
