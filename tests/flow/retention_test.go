@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-var queues = flag.Uint64("queues", 20, "how many queues to draw")
+var queues = flag.Uint64("queues", 20, "number of random queues to test")
 
 // The test runs a worker and a plain receive loop on the same randomly configured queue with the same failures. With
 // -v, it logs each message for which the plain loop has the better outcome.
@@ -34,13 +34,13 @@ func TestNoMessageExpiresOnARandomQueue(t *testing.T) {
 			ours := q.play(t, q.startWorker)
 			plain := q.play(t, func(w *harness) { w.startPlainLoop(1, w.callProvider) })
 			for i, f := range q.failures {
-				story := fmt.Sprintf("message %d (%s for %v) is %v, and %v in a plain loop, on %v",
+				story := fmt.Sprintf("message %d (%s for %v) was %v with a worker and %v with a plain loop; queue: %v",
 					i, f.kind, f.lasts, ours[i], plain[i], q)
 				switch {
 				case ours[i] == lost && q.canDeadLetterInTime():
 					t.Error(story)
 				case ours[i] != done && f.lasts == 0 && !q.fifo:
-					t.Error("healthy work has not run:", story)
+					t.Error("a healthy message was not processed:", story)
 				case ours[i] == lost, ours[i] < plain[i]:
 					t.Log(story)
 				}
@@ -51,12 +51,12 @@ func TestNoMessageExpiresOnARandomQueue(t *testing.T) {
 
 func TestLambdaDeadLettersBeforeTheRetentionEnds(t *testing.T) {
 	t.Parallel()
-	const title = "an outage that outlasts a retention of an hour, Lambda"
+	const title = "an outage that outlasts a one-hour retention period, Lambda"
 	inCase(t, title, harnessConfig{retention: 3600, visibility: 180}, func(w *harness) {
 		w.downUntil(never)
 		w.add(3, payment, "away")
 		w.invokeUntilEmpty(w.plainJob(), time.Hour)
-		w.atLeast("dead letters of 3", float64(w.deadLetters()), 3)
+		w.atLeast("dead letters out of 3", float64(w.deadLetters()), 3)
 		w.atLeast("minutes of retries", w.now().Minutes(), 54)
 	})
 }

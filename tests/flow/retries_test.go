@@ -138,8 +138,8 @@ func TestRetriesOutlastAnOutageOnAnOrdinaryQueue(t *testing.T) {
 			w.start(1, consumer.Config{Handler: consumer.Call(bank.refund)})
 			bank.sendRefunds()
 			last := w.paidAt("refund", refunds, c.lasts+time.Hour)
-			w.atMost("dead letters of 20", float64(w.deadLetters()), 0)
-			w.atMost("minutes for the backlog", (last - c.lasts).Minutes(), c.minutes)
+			w.atMost("dead letters out of 20", float64(w.deadLetters()), 0)
+			w.atMost("minutes to drain the backlog", (last - c.lasts).Minutes(), c.minutes)
 		})
 		if c.kafka {
 			continue
@@ -150,7 +150,7 @@ func TestRetriesOutlastAnOutageOnAnOrdinaryQueue(t *testing.T) {
 			w.startPlainLoop(16, bank.refund)
 			bank.sendRefunds()
 			w.awaitEmptyQueue()
-			w.note("dead letters of 20", float64(w.deadLetters()))
+			w.note("dead letters out of 20", float64(w.deadLetters()))
 		})
 	}
 }
@@ -180,7 +180,7 @@ func TestJobWithoutADeadLetterQueueOutlastsAnOutageOfEightHours(t *testing.T) {
 				w.startPlainLoop(16, w.callProvider)
 			}
 			last := w.paidAt("mail", jobs, lasts+time.Hour)
-			w.atMost("minutes for the backlog", (last - lasts).Minutes(), 12)
+			w.atMost("minutes to drain the backlog", (last - lasts).Minutes(), 12)
 		})
 	}
 }
@@ -197,16 +197,16 @@ func TestLookupOutlastsAnOutageOfItsSearch(t *testing.T) {
 		for w.completed()+w.deadLetters() < refunds && w.now() < bank.end+3*time.Hour {
 			time.Sleep(time.Minute)
 		}
-		w.note("minutes for the backlog", (w.now() - bank.end).Minutes())
+		w.note("minutes to drain the backlog", (w.now() - bank.end).Minutes())
 		p.shutDown()
-		w.atMost("dead letters of 20", float64(w.deadLetters()), 0)
+		w.atMost("dead letters out of 20", float64(w.deadLetters()), 0)
 		paidOnce := 0
 		for _, n := range bank.payments {
 			if n == 1 {
 				paidOnce++
 			}
 		}
-		w.atLeast("refunds that are paid exactly once", float64(paidOnce), refunds)
+		w.atLeast("refunds paid exactly once", float64(paidOnce), refunds)
 	})
 }
 
@@ -225,7 +225,7 @@ func (h *harness) completed() (n int) {
 // A healthy message arrives every minute while the poison messages go through their first four deliveries.
 func TestHealthyWorkPassesAFloodOfPoison(t *testing.T) {
 	t.Parallel()
-	const title, healthy = "healthy work beside 5,000 poison messages, 5 receives", 15
+	const title, healthy = "healthy work among 5,000 poison messages, 5 receives", 15
 	longestWait := func(w *harness) time.Duration {
 		for range healthy {
 			time.Sleep(time.Minute)
@@ -239,13 +239,13 @@ func TestHealthyWorkPassesAFloodOfPoison(t *testing.T) {
 		w.failKind("poison")
 		w.add(5000, payment, "poison")
 		w.start(1, consumer.Config{})
-		w.atMost("longest wait, s", longestWait(w).Seconds(), 120)
+		w.atMost("longest wait in seconds", longestWait(w).Seconds(), 120)
 	})
 	inCase(t, title+", plain loop", s, func(w *harness) {
 		w.failKind("poison")
 		w.add(5000, payment, "poison")
 		w.startPlainLoop(16, w.callProvider)
-		w.note("longest wait, s", longestWait(w).Seconds())
+		w.note("longest wait in seconds", longestWait(w).Seconds())
 	})
 }
 

@@ -27,7 +27,7 @@ func TestBacklogKeepsHandlersBusy(t *testing.T) {
 		target             float64
 	}{
 		{"FIFO, 200 groups of 10, 64 workers", true, 2000, 200, 64, quick, 0.85},
-		{"FIFO, a group each, 256 workers", true, 3000, 3000, 256, quick, 0.9},
+		{"FIFO, one group per message, 256 workers", true, 3000, 3000, 256, quick, 0.9},
 		{"FIFO, one group", true, 200, 1, 64, quick, 0.97},
 		{"FIFO, one group, only the two writes", true, 200, 1, 64, time.Nanosecond, 0.93},
 		{"standard queue, 64 workers", false, 1000, 1000, 64, quick, 0.98},
@@ -41,7 +41,8 @@ func TestBacklogKeepsHandlersBusy(t *testing.T) {
 			w.send(jobs...)
 			w.start(1, consumer.Config{Workers: c.workers})
 			w.await(c.n)
-			w.atLeast("speed against the limit: "+c.name, w.busy(call)/float64(min(c.groups, c.workers)), c.target)
+			w.atLeast("throughput relative to ideal: "+c.name,
+				w.busy(call)/float64(min(c.groups, c.workers)), c.target)
 		})
 	}
 }
@@ -63,7 +64,7 @@ func TestEmptyHandlersReachTheLimitOfTheirTwoWrites(t *testing.T) {
 			w.server.Inject(awstest.Delay("", write/2, write/2))
 			w.start(1, consumer.Config{Workers: workers})
 			w.await(n)
-			title := fmt.Sprintf("speed against the limit: SQS 20 ms, DynamoDB 5 ms, no work, %d workers", workers)
+			title := fmt.Sprintf("throughput relative to ideal: SQS 20 ms, DynamoDB 5 ms, no work, %d workers", workers)
 			w.atLeast(title, w.busy(write)/float64(workers), 0.95)
 		})
 	}
@@ -127,7 +128,7 @@ func TestQuickJobsDoNotWaitBehindSlowOnes(t *testing.T) {
 			for _, r := range w.runs {
 				waits = append(waits, r.began.Sub(r.Sent))
 			}
-			name := fmt.Sprintf("wait: seconds of p99 above a central queue's; mixed jobs, %.0f %% busy", rate*19)
+			name := fmt.Sprintf("wait: extra p99 seconds versus a central queue; mixed jobs, %.0f %% busy", rate*19)
 			w.atMost(name, (p99(waits) - p99(centralQueue(jobs, 16))).Seconds(), 1.5)
 		})
 	}
@@ -158,7 +159,7 @@ func TestKafkaBacklogKeepsHandlersBusy(t *testing.T) {
 		w.send(jobs...)
 		w.start(1, consumer.Config{Workers: 64})
 		w.await(len(jobs))
-		w.atLeast("speed against the limit: Kafka, 200 keys of 10, 64 workers", w.busy(call)/64, 0.98)
+		w.atLeast("throughput relative to ideal: Kafka, 200 keys of 10, 64 workers", w.busy(call)/64, 0.98)
 	})
 }
 
@@ -183,7 +184,7 @@ func TestRetryTopicKeepsTheOrderInAnOutage(t *testing.T) {
 		},
 	} {
 		c.kafka, c.retryTopic = true, true
-		inCase(t, "outage of a minute with a retry topic, "+c.name, c.harnessConfig, func(w *harness) {
+		inCase(t, "one-minute outage with a retry topic, "+c.name, c.harnessConfig, func(w *harness) {
 			jobs := w.newJobs(n, payment, c.kinds...)
 			for i := range jobs {
 				jobs[i].Group = strconv.Itoa(i % keys)
@@ -192,7 +193,7 @@ func TestRetryTopicKeepsTheOrderInAnOutage(t *testing.T) {
 			w.send(jobs...)
 			w.start(1, consumer.Config{})
 			w.until(func() bool { return len(w.runs) == n })
-			w.atMost("messages that are overtaken within their key", float64(w.overtaken()), 0)
+			w.atMost("messages processed out of order within their key", float64(w.overtaken()), 0)
 		})
 	}
 }

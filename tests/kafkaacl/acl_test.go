@@ -117,7 +117,7 @@ func (s *shop) startWorker() {
 	s.t.Cleanup(running.Wait)
 	running.Go(func() {
 		if err := worker.Run(s.t.Context()); err != nil {
-			s.t.Errorf("the worker has failed: %v", err)
+			s.t.Errorf("the worker failed: %v", err)
 		}
 	})
 }
@@ -144,7 +144,7 @@ func (s *shop) run(user, line string, wantCode int, wantTexts ...string) string 
 	out, err := cmd.CombinedOutput()
 	s.t.Logf("%s$ claimonce %s\n%s", user, line, out)
 	if cmd.ProcessState.ExitCode() != wantCode {
-		s.t.Errorf("got %v, want the exit code %d", err, wantCode)
+		s.t.Errorf("got %v, want exit code %d", err, wantCode)
 	}
 	wantPresent(s.t, string(out), wantTexts...)
 	wantAbsent(s.t, string(out), password)
@@ -188,7 +188,7 @@ func wantPresent(t *testing.T, got string, texts ...string) {
 	t.Helper()
 	for _, text := range texts {
 		if !strings.Contains(got, text) {
-			t.Errorf("got %s, want %q", got, text)
+			t.Errorf("got %s, want it to contain %q", got, text)
 		}
 	}
 }
@@ -197,7 +197,7 @@ func wantAbsent(t *testing.T, got string, texts ...string) {
 	t.Helper()
 	for _, text := range texts {
 		if strings.Contains(got, text) {
-			t.Errorf("got %s, want no %q", got, text)
+			t.Errorf("got %s, want it not to contain %q", got, text)
 		}
 	}
 }

@@ -35,7 +35,7 @@ type cluster struct {
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
 	if os.Getenv("CLAIMONCE_KAFKA_TLS_DIR") == "" {
-		t.Skip("it needs the variables of tests/tools/kafka/kafka.sh up --tls")
+		t.Skip("requires the environment variables printed by tests/tools/kafka/kafka.sh up --tls")
 	}
 	admin, err := kadm.NewOptClient(kgo.SeedBrokers(os.Getenv("CLAIMONCE_KAFKA_BROKERS")))
 	basetest.Must(t, err)
@@ -100,7 +100,7 @@ func (c *cluster) grant(user, operation, resource string) {
 	case "the group `claimonce-redrive-<dead-letter topic>`":
 		acl.Groups("claimonce-redrive-" + c.deadLetters)
 	default:
-		c.t.Fatalf("the guide has the unknown resource %q", resource)
+		c.t.Fatalf("the guide lists an unknown resource %q", resource)
 	}
 	created, err := c.admin.CreateACLs(c.t.Context(), acl.ResourcePatternType(kadm.ACLPatternLiteral))
 	basetest.Must(c.t, err)
@@ -149,7 +149,7 @@ func (c *cluster) await(what string, holds func() bool) {
 	c.t.Helper()
 	for end := time.Now().Add(2 * time.Minute); !holds(); <-time.After(100 * time.Millisecond) {
 		if time.Now().After(end) {
-			c.t.Fatalf("timed out before %s", what)
+			c.t.Fatalf("timed out waiting until %s", what)
 		}
 	}
 }

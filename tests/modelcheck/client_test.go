@@ -54,13 +54,13 @@ func TestClientUnderEveryFault(t *testing.T) {
 			runs := everyScript(maxFaults, func(c *chooser) bool {
 				l := live(t, r.mode, r.psp, s, c)
 				if rec := l.store.rec; !maps.Equal(l.effects, s.effects()) || rec.State != store.StateCompleted {
-					t.Errorf("%s, %s, choices %v: the effects are %v, and the record says %v\n%s",
+					t.Errorf("%s, %s, choices %v: got effects %v and record state %v\n%s",
 						r.name, s, c.script, l.effects, rec.State, l.log.String())
 				}
 				return !t.Failed()
 			})
 			basetest.AddSummaryTable(t,
-				fmt.Sprintf("%11d  lives of %s with the real client, %s: once each\n", runs, s, r.name))
+				fmt.Sprintf("%11d  runs of %s with the real client, %s: each took effect once\n", runs, s, r.name))
 		}
 	}
 }
@@ -76,7 +76,7 @@ func TestClientWithoutGuarantee(t *testing.T) {
 		return twice == ""
 	})
 	if twice == "" {
-		t.Error("mode rerun had one effect with a provider that recognizes no keys, whatever went wrong")
+		t.Error("found no duplicate effect, want one in mode Rerun with a provider that ignores keys")
 	}
 	t.Log("\n" + twice)
 }
@@ -183,7 +183,7 @@ func (l *life) handle(ctx context.Context, p *process, op *dedupe.Operation) err
 	return step("release")
 }
 
-var errTimeout = errors.New("time-out")
+var errTimeout = errors.New("timeout")
 
 func (l *life) request(p *process, step, key string) error {
 	if !p.reaches() {
@@ -355,7 +355,7 @@ func (p *process) CompareAndSwap(
 	}
 	switch fault {
 	case neverSent:
-		p.life.say(p, "call is lost")
+		p.life.say(p, "sends a write that never arrives")
 		return store.Record{}, errCut
 	case diesBefore:
 		p.life.say(p, "dies before its write")
@@ -388,7 +388,7 @@ func (p *process) CompareAndSwap(
 func (p *process) standsStill(fault int) {
 	p.pause(true)
 	defer p.pause(false)
-	p.life.say(p, "stands still")
+	p.life.say(p, "pauses")
 	switch fault {
 	case stoppedBefore:
 		time.Sleep(p.life.rules.Lease + 2*p.life.rules.MaxClockSkew)
@@ -399,7 +399,7 @@ func (p *process) standsStill(fault int) {
 		p.life.reconcile()
 		p.life.deliver()
 	}
-	p.life.say(p, "goes on")
+	p.life.say(p, "resumes")
 }
 
 // renews reports whether the write is only a lease renewal, that is, it neither starts a step nor records an outcome.

@@ -142,7 +142,7 @@ func (r abstractRecord) String() string {
 func formatTimeRemaining(i relativeTime) string {
 	d := time.Duration(i).Round(time.Second)
 	if d <= 0 {
-		return "over"
+		return "expired"
 	}
-	return "for " + d.String()
+	return "expires in " + d.String()
 }

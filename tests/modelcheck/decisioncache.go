@@ -100,7 +100,7 @@ func (dc *decisionCache) internRecord(s abstractRecord) uint16 {
 	id, ok := dc.ids[s]
 	if !ok {
 		if len(dc.shapes) > math.MaxUint16 {
-			panic("modelcheck: too many shapes of records; bound what counts up")
+			panic("modelcheck: too many distinct records; make sure that every counter is bounded")
 		}
 		id = uint16(len(dc.shapes)) //nolint:gosec // The range is checked above.
 		dc.ids[s] = id
@@ -244,7 +244,7 @@ const (
 func (k eventKind) String() string {
 	return [verbs]string{
 		"nothing", "claim", "renew", "start_step", "start_step (renamed)", "complete", "fail (Permanent)",
-		"release (plain error)", "release (plain error while stopping)",
+		"release (plain error)", "release (plain error during shutdown)",
 		"release (NotCommitted)", "release (GiveUp of a plain error)", "release (GiveUp of NotCommitted)",
 		"fail (GiveUp of Permanent)", "release (never started)", "mark_unknown (Unknown)", "release (claim withdrawn)",
 		"release (claim withdrawn)", "release (claim withdrawn)", "",

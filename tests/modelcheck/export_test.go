@@ -51,7 +51,7 @@ func Compare(seed uint64, steps int) string {
 			a := b.decideWithStepProgress(p, id, v, owns, s)
 			did = fmt.Sprintf("%v (owner: %v, %v ahead)", v, owns, s.duration())
 			if a.outcome != d.Outcome || a.write != d.Write {
-				return fmt.Sprintf("step %d, %s on %v: the shape says %v, the record %v",
+				return fmt.Sprintf("step %d, %s on %v: got %v for the abstract record but %v for the full record",
 					n, did, before, a.outcome, d.Outcome)
 			}
 			if d.Write {
@@ -61,7 +61,7 @@ func Compare(seed uint64, steps int) string {
 			}
 		}
 		if want := b.shapes[b.internRecord(abstractRecordOf(whole))]; want.seen() != b.shapes[id].seen() {
-			return fmt.Sprintf("step %d, %s on %+v:\nthe shape  %+v\nthe record %+v",
+			return fmt.Sprintf("step %d, %s on %+v:\nabstract record: %+v\nfull record:     %+v",
 				n, did, fields(before), fields(b.shapes[id]), fields(want))
 		}
 	}

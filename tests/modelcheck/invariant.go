@@ -69,12 +69,12 @@ const (
 // String returns the invariants' names.
 func (p Invariant) String() string {
 	names := []string{
-		"at most one effect", "no record says that nothing happened after an effect", "completed stays",
-		"the fence rises", "none is stranded unseen",
-		"acked only when finished", "former owners change nothing", "the owner is heard", "one request per key",
-		"no dead key runs again",
-		"one worker at a time", "a transfer or its compensation", "no renamed step runs again",
-		"nothing is erased", "terminated stays", "no operator fails an operation",
+		"at most one effect", "the record never denies an actual effect", "completed records stay completed",
+		"fencing tokens increase", "no record gets stuck unnoticed",
+		"acked only when finished", "former owners change nothing", "the owner's report is accepted",
+		"one request per key", "no voided key is reused",
+		"one worker at a time", "either a transfer or its compensation", "no renamed step runs again",
+		"nothing is erased", "terminated work does not run again", "operators never mark an operation as failed",
 	}
 	var broken []string
 	for i, name := range names {

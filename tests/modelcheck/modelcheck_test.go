@@ -22,7 +22,7 @@ func TestGuarantees(t *testing.T) {
 		for _, n := range states {
 			total += n
 		}
-		basetest.AddSummaryTable(t, fmt.Sprintf("%s\n%11d  states in all, in %v\n",
+		basetest.AddSummaryTable(t, fmt.Sprintf("%s\n%11d  states in total, explored in %v\n",
 			strings.Join(lines, "\n"), total, time.Since(began).Round(time.Second)))
 	})
 	for i, r := range rows {
@@ -42,7 +42,7 @@ func TestGuarantees(t *testing.T) {
 
 func (r row) verdict() string {
 	if r.breaks != 0 {
-		return "not promised; seen broken: " + r.breaks.String()
+		return "not guaranteed; violated as expected: " + r.breaks.String()
 	}
 	return "holds"
 }
@@ -52,10 +52,10 @@ func (r row) check(t *testing.T, w modelcheck.Scenario) int {
 	found := modelcheck.Search(w, modelcheck.ApplyProductionRules, r.breaks)
 	if extra := found.AllViolations() &^ (r.breaks | r.beside); extra != 0 {
 		story, _ := modelcheck.Counterexample(w, modelcheck.ApplyProductionRules, extra)
-		t.Errorf("broken: %v\n%s", extra, story)
+		t.Errorf("invariants violated: %v\n%s", extra, story)
 	}
 	if missing := r.breaks &^ found.AllViolations(); missing != 0 {
-		t.Errorf("not broken, though it is not promised: %v. Then promise it", missing)
+		t.Errorf("expected a violation but found none: %v; if the invariant holds, document it as a guarantee", missing)
 	}
 	return found.States
 }

@@ -27,7 +27,7 @@ func completedMutants() []mutant {
 			before: mistakes[rules.OperatorOverride](store.StateCompleted, store.StateFailed),
 		},
 		{
-			name: "terminate takes any completion for an import", breaks: modelcheck.CompletedStays,
+			name: "terminate treats every completed record as imported", breaks: modelcheck.CompletedStays,
 			payout: &faults{OperatorActions: 1},
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) { rec.Imported = is[rules.Resolve](*ev) },
 		},
@@ -41,7 +41,7 @@ func completedMutants() []mutant {
 			},
 		},
 		{
-			name: "the retry of terminated work drops its completed steps", breaks: modelcheck.NothingErased,
+			name: "retrying terminated work drops its completed steps", breaks: modelcheck.NothingErased,
 			payout: &faults{Errors: 1, OperatorActions: 2},
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.OperatorOverride](ev) && rec.State == store.StateTerminated {
@@ -67,7 +67,7 @@ func terminatedMutants() []mutant {
 			before: mistakes[rules.ReleaseClaim](terminated, store.StateFailed),
 		},
 		{
-			name: "a late doubt reopens terminated work", breaks: modelcheck.TerminatedStays,
+			name: "a late MarkUnknown reopens terminated work", breaks: modelcheck.TerminatedStays,
 			payout: &faults{BadRequests: 1, OperatorActions: 1, Pause: modelcheck.AnyPause},
 			before: mistakes[rules.MarkUnknown](terminated, store.StateRetryable),
 		},
@@ -76,7 +76,8 @@ func terminatedMutants() []mutant {
 			payout: &faults{OperatorActions: 1}, before: mistakes[rules.StartStep](terminated, store.StateInProgress),
 		},
 		{
-			name: "terminate writes failed", breaks: modelcheck.NoOperatorFails, payout: &faults{OperatorActions: 1},
+			name: "terminate marks the record as failed", breaks: modelcheck.NoOperatorFails,
+			payout: &faults{OperatorActions: 1},
 			after: func(_ record, _ event, _ time.Time, d *rules.Decision) {
 				if d.Next.State == terminated {
 					d.Next.State = store.StateFailed

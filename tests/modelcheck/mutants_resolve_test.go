@@ -12,7 +12,7 @@ import (
 func resolveMutants() []mutant {
 	return []mutant{
 		{
-			name:   "a void leaves the generation, so that the key of the last attempt stays alive",
+			name:   "a void does not increment the generation, so the last attempt's key stays valid",
 			breaks: modelcheck.EffectAtMostOnce, mode: store.RerunUnlessStarted,
 			providerKind: modelcheck.VoidsKeys, with: func(w *modelcheck.Scenario) { w.Pause = modelcheck.AnyPause },
 			before: func(_ *ruleSet, _ *record, ev *event, _ *time.Time) {
@@ -46,7 +46,7 @@ func resolveMutants() []mutant {
 			},
 		},
 		{
-			name: "unknown forgets when the lease ended", breaks: modelcheck.EffectAtMostOnce,
+			name: "marking a record unknown clears its lease expiry", breaks: modelcheck.EffectAtMostOnce,
 			mode: store.NoRerun, providerKind: modelcheck.IgnoresKeys,
 			with: func(w *modelcheck.Scenario) { w.Pause = modelcheck.ShortPause },
 			after: func(_ record, _ event, now time.Time, d *rules.Decision) {
@@ -56,7 +56,7 @@ func resolveMutants() []mutant {
 			},
 		},
 		{
-			name: "a reconciler may say failed without a void", breaks: modelcheck.NoFalseNothing,
+			name: "a reconciler fails an operation without voiding its keys", breaks: modelcheck.NoFalseNothing,
 			mode: store.NoRerun, providerKind: modelcheck.HonorsKeys,
 			with: func(w *modelcheck.Scenario) { w.Pause = modelcheck.AnyPause },
 			after: func(rec record, ev event, now time.Time, d *rules.Decision) {
@@ -66,7 +66,7 @@ func resolveMutants() []mutant {
 			},
 		},
 		{
-			name: "what was looked up leaves no doubt", breaks: modelcheck.NoFalseNothing,
+			name: "a resolution clears UnknownEffect", breaks: modelcheck.NoFalseNothing,
 			mode: store.NoRerun, providerKind: modelcheck.HonorsKeys,
 			with: func(w *modelcheck.Scenario) { w.Pause, w.Errors = modelcheck.AnyPause, 1 },
 			after: func(_ record, ev event, _ time.Time, d *rules.Decision) {
@@ -76,7 +76,7 @@ func resolveMutants() []mutant {
 			},
 		},
 		{
-			name: "nobody takes what was abandoned", breaks: modelcheck.NoneStranded,
+			name: "a reconciler cannot lock an abandoned record", breaks: modelcheck.NoneStranded,
 			mode: store.NoRerun, providerKind: modelcheck.IgnoresKeys,
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.BeginReconcile](ev) && rec.State == store.StateInProgress {
@@ -105,18 +105,18 @@ func happenedMutants(who string, f faults) []mutant {
 	}
 	return []mutant{
 		{
-			name: who + " finds a step, but does not finish it", breaks: modelcheck.EffectAtMostOnce, payout: &f,
+			name: who + " finds a step but does not record it", breaks: modelcheck.EffectAtMostOnce, payout: &f,
 			before: resolutions(func(r *rules.Resolve) { r.StepTookEffect = false }),
 		},
 		{
-			name: who + " finds a step, and skips the later ones", breaks: modelcheck.PayoutIsConsistent, payout: &f,
+			name: who + " finds a step and skips the later ones", breaks: modelcheck.PayoutIsConsistent, payout: &f,
 			before: resolutions(func(r *rules.Resolve) {
 				// Pose as an operator, because the rules would reject this resolution from a reconciler.
 				r.StepTookEffect, r.To, r.Operator = false, store.StateCompleted, "ann"
 			}),
 		},
 		{
-			name: who + " finds a step, but gives no attempt back", breaks: modelcheck.NoneStranded, payout: &f,
+			name: who + " finds a step but allows no further attempt", breaks: modelcheck.NoneStranded, payout: &f,
 			with: func(w *modelcheck.Scenario) { w.Attempts = 1 },
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.Resolve](ev) {
@@ -188,7 +188,7 @@ func giveUpMutants() []mutant {
 			},
 		},
 		{
-			name: "a handler gives up a partially completed operation", breaks: modelcheck.NoFalseNothing,
+			name: "a handler gives up on a partially completed operation", breaks: modelcheck.NoFalseNothing,
 			payout: &faults{Errors: 1},
 			after: func(_ record, ev event, _ time.Time, d *rules.Decision) {
 				if givesUp(ev) && d.Write && d.Next.Partial() {

@@ -79,7 +79,7 @@ func stepMutants() []mutant {
 			},
 		},
 		{
-			name: "mode Rerun saves no step before the next one", breaks: modelcheck.PayoutIsConsistent,
+			name: "mode Rerun does not save a step before starting the next", breaks: modelcheck.PayoutIsConsistent,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys, payout: &faults{Errors: 1, Crashes: 1},
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
 				if is[rules.StartStep](ev) && d.Outcome != outcome.Lost {
@@ -97,7 +97,7 @@ func stepMutants() []mutant {
 			},
 		},
 		{
-			name: "a crash in a later step leaves no doubt", breaks: modelcheck.NoFalseNothing,
+			name: "a crash in a later step does not set UnknownEffect", breaks: modelcheck.NoFalseNothing,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys, payout: &faults{Errors: 1, Crashes: 1},
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 				if is[rules.Claim](*ev) && rec.Partial() {
@@ -106,7 +106,7 @@ func stepMutants() []mutant {
 			},
 		},
 		{
-			name: "a rejection after an unknown outcome is a decline", breaks: modelcheck.PayoutIsConsistent,
+			name: "a rejection after an unknown outcome counts as a decline", breaks: modelcheck.PayoutIsConsistent,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys, payout: &faults{Errors: 1, BadRequests: 1},
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 				if slices.ContainsFunc(endsOf(*ev), func(m store.Step) bool { return m.State == store.StepDeclined }) {

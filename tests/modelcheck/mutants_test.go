@@ -60,7 +60,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	all := mutants()
 	t.Cleanup(func() {
 		if !t.Failed() {
-			basetest.AddSummaryTable(t, fmt.Sprintf("%11d  mutants of Step, all caught\n", len(all)))
+			basetest.AddSummaryTable(t, fmt.Sprintf("%11d  mutants of Apply, all caught\n", len(all)))
 		}
 	})
 	for _, m := range all {
@@ -69,13 +69,13 @@ func TestMutantsAreCaught(t *testing.T) {
 			w := m.scenario()
 			story, steps := modelcheck.Counterexample(w, m.step, m.breaks)
 			if story == "" {
-				t.Fatalf("not noticed; it should break: %v", m.breaks)
+				t.Fatalf("the mutant was not caught; want a violation of: %v", m.breaks)
 			}
 			t.Logf("%s\n%s", m.name, story)
 			w.Steps = steps + 2
 			if both := modelcheck.Search(w, modelcheck.ApplyProductionRules,
 				m.breaks).AllViolations() & m.breaks; both != 0 {
-				t.Errorf("the real Apply breaks it too: %v", both)
+				t.Errorf("the real Apply also violates the invariant: %v", both)
 			}
 		})
 	}
@@ -130,7 +130,7 @@ func callMutants() []mutant {
 func claimMutants() []mutant {
 	return []mutant{
 		{
-			name: "a takeover does not wait for the margin", breaks: modelcheck.OneLeaseHolder,
+			name: "a takeover does not allow for clock skew", breaks: modelcheck.OneLeaseHolder,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys,
 			with: func(w *modelcheck.Scenario) { w.FastOnes = true },
 			before: func(r *ruleSet, rec *record, ev *event, _ *time.Time) {
@@ -140,7 +140,7 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name: "a claim runs what is unknown", breaks: modelcheck.EffectAtMostOnce,
+			name: "a claim reruns an operation with an unknown outcome", breaks: modelcheck.EffectAtMostOnce,
 			mode: store.NoRerun, providerKind: modelcheck.IgnoresKeys,
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 				if is[rules.Claim](*ev) && rec.State == store.StateUnknown {
@@ -149,7 +149,7 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name: "what was started is taken over", breaks: modelcheck.EffectAtMostOnce,
+			name: "a takeover ignores a started step", breaks: modelcheck.EffectAtMostOnce,
 			mode: store.RerunUnlessStarted, providerKind: modelcheck.IgnoresKeys,
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 				if is[rules.Claim](*ev) {
@@ -168,7 +168,7 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name:   "another request may use a retryable key",
+			name:   "a different request can reuse a retryable key",
 			breaks: modelcheck.OneRequest, mode: store.Rerun, providerKind: modelcheck.HonorsKeys,
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 				if rec.State == store.StateRetryable {
@@ -177,7 +177,7 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name: "the fence starts anew after a takeover", breaks: modelcheck.FenceRises,
+			name: "the fencing token is reset after a takeover", breaks: modelcheck.FenceRises,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys,
 			after: func(_ record, ev event, now time.Time, d *rules.Decision) {
 				if is[rules.Claim](ev) && d.Next.Retry.Attempt > 1 {
@@ -186,7 +186,7 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name: "an outcome expires without the margin", breaks: modelcheck.CompletedStays,
+			name: "a completed record expires without allowing for clock skew", breaks: modelcheck.CompletedStays,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys,
 			with: func(w *modelcheck.Scenario) { w.Windows, w.FastOnes = 1, true },
 			before: func(r *ruleSet, rec *record, ev *event, now *time.Time) {
@@ -196,7 +196,7 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name: "a takeover leaves no doubt", breaks: modelcheck.NoFalseNothing,
+			name: "a takeover does not set UnknownEffect", breaks: modelcheck.NoFalseNothing,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys,
 			with: func(w *modelcheck.Scenario) { w.Errors = 1 },
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
@@ -206,7 +206,7 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name: "what is exhausted is on no list", breaks: modelcheck.NoneStranded,
+			name: "an exhausted record is not flagged for attention", breaks: modelcheck.NoneStranded,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys,
 			after: func(_ record, _ event, _ time.Time, d *rules.Decision) {
 				d.Next.Attention.Reasons &^= store.AttentionExhausted
@@ -218,7 +218,7 @@ func claimMutants() []mutant {
 func ownerMutants() []mutant {
 	return []mutant{
 		{
-			name: "StartStep leaves no step record", breaks: modelcheck.EffectAtMostOnce,
+			name: "StartStep does not record the step", breaks: modelcheck.EffectAtMostOnce,
 			mode:         store.RerunUnlessStarted,
 			providerKind: modelcheck.IgnoresKeys,
 			after: func(_ record, ev event, _ time.Time, d *rules.Decision) {
@@ -228,7 +228,7 @@ func ownerMutants() []mutant {
 			},
 		},
 		{
-			name: "StartStep does not ask whose the record is", breaks: modelcheck.EffectAtMostOnce,
+			name: "StartStep does not check ownership", breaks: modelcheck.EffectAtMostOnce,
 			mode: store.RerunUnlessStarted, providerKind: modelcheck.IgnoresKeys,
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 				if b, ok := (*ev).(rules.StartStep); ok {
@@ -238,7 +238,7 @@ func ownerMutants() []mutant {
 			},
 		},
 		{
-			name: "a former owner may complete", breaks: modelcheck.OwnersOnly,
+			name: "a former owner can complete the operation", breaks: modelcheck.OwnersOnly,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys,
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 				if c, ok := (*ev).(rules.Complete); ok {
@@ -248,7 +248,7 @@ func ownerMutants() []mutant {
 			},
 		},
 		{
-			name: "a plain error releases what was started", breaks: modelcheck.EffectAtMostOnce,
+			name: "a plain error allows a retry of a started step", breaks: modelcheck.EffectAtMostOnce,
 			mode: store.RerunUnlessStarted, providerKind: modelcheck.IgnoresKeys,
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 				if r, ok := (*ev).(rules.ReleaseClaim); ok {
@@ -258,7 +258,7 @@ func ownerMutants() []mutant {
 			},
 		},
 		{
-			name: "Permanent fails it whatever came before", breaks: modelcheck.NoFalseNothing,
+			name: "Permanent fails an operation despite an earlier unknown outcome", breaks: modelcheck.NoFalseNothing,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys,
 			with: func(w *modelcheck.Scenario) { w.Errors = 1 },
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
@@ -278,7 +278,7 @@ func ownerMutants() []mutant {
 			},
 		},
 		{
-			name:   "a late doubt overwrites what was resolved as completed",
+			name:   "a late MarkUnknown overwrites a record that was resolved as completed",
 			breaks: modelcheck.CompletedStays, mode: store.NoRerun, providerKind: modelcheck.IgnoresKeys,
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 				if is[rules.MarkUnknown](*ev) && rec.State == store.StateCompleted {

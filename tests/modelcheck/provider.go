@@ -51,10 +51,10 @@ func (m *model) callProvider(s *worldState, i int) {
 	w := &s.workers[i]
 	done := *s
 	if !done.bank[w.step].executeUnlessVoid(m.Provider, w.key) {
-		m.returnFromHandler(s, i, notCommitted, notStarted, "is rejected by the provider, since its key is void")
+		m.returnFromHandler(s, i, notCommitted, notStarted, "is rejected by the provider because its key is void")
 		return
 	}
-	m.continueAfterStep(&done, i, stepCompleted, "has its effect")
+	m.continueAfterStep(&done, i, stepCompleted, "performs its effect")
 	// Errors and timeouts (BadRequests) are tried up to the scenario's limits. A provider that recognizes the key
 	// replays its success, so it returns no error.
 	if s.faultsUsed.errors < m.Errors && s.bank[w.step].knownKeys&w.key.bitMask() == 0 {
@@ -65,19 +65,19 @@ func (m *model) callProvider(s *worldState, i int) {
 	}
 	done.faultsUsed.requests++
 	// A handler may report a timeout as an ordinary error, as one that ends the retries, or as an unknown outcome.
-	m.returnFromHandler(&done, i, plainError, timedOut, "has its effect, and sees a time-out")
-	m.returnFromHandler(&done, i, lastPlainError, timedOut, "has its effect, sees a time-out, and gives up")
-	m.returnFromHandler(&done, i, markUnknown, timedOut, "has its effect, and sees a time-out")
+	m.returnFromHandler(&done, i, plainError, timedOut, "performs its effect but gets a timeout")
+	m.returnFromHandler(&done, i, lastPlainError, timedOut, "performs its effect, gets a timeout, and gives up")
+	m.returnFromHandler(&done, i, markUnknown, timedOut, "performs its effect but gets a timeout")
 	lost := *s
 	lost.faultsUsed.requests++
-	m.returnFromHandler(&lost, i, plainError, timedOut, "loses its request, and sees a time-out")
+	m.returnFromHandler(&lost, i, plainError, timedOut, "gets a timeout because its request was lost")
 	if l := &lost.workers[i]; !w.late { // The model tracks one delayed request for each worker.
 		l.late = true
 		l.lateStep = w.step
 		l.lateKey = w.key
 		l.lateRequestAge = 0
-		m.returnFromHandler(&lost, i, plainError, timedOut, "sees a time-out while its request is on its way")
-		m.returnFromHandler(&lost, i, markUnknown, timedOut, "sees a time-out while its request is on its way")
+		m.returnFromHandler(&lost, i, plainError, timedOut, "gets a timeout while its request is in flight")
+		m.returnFromHandler(&lost, i, markUnknown, timedOut, "gets a timeout while its request is in flight")
 	}
 }
 

@@ -29,7 +29,7 @@ func TestSkippedStatesHideNothing(t *testing.T) {
 	operators.Mode, operators.Provider = store.RerunUnlessStarted, modelcheck.VoidsKeys
 	for _, w := range []modelcheck.Scenario{small(store.NoRerun, modelcheck.HonorsKeys), operators} {
 		if got, want := modelcheck.Situations(w, true), modelcheck.Situations(w, false); got != want {
-			t.Errorf("%+v: got %d situations, want %d", w, got, want)
+			t.Errorf("%+v: got %d distinct states with pruning, want %d", w, got, want)
 		}
 	}
 }

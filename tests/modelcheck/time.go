@@ -123,12 +123,12 @@ func (m *model) exploreTimeJumps(s *worldState) {
 		n.faultsUsed.windows++
 		n.windowJustEnded = true
 		m.advanceTime(&n, aWindow, 0)
-		m.emit(move{actor: theTime, description: "the window passes, but for the clocks' margin"}, n)
+		m.emit(move{actor: theTime, description: "the window passes, except for the clock skew margin"}, n)
 	}
 	if expires <= 0 && !s.windowJustEnded {
 		n := *s
 		n.deleteRecord()
-		m.emit(move{actor: theStore, description: "deletes what has expired"}, n)
+		m.emit(move{actor: theStore, description: "deletes the expired record"}, n)
 	}
 }
 

@@ -80,7 +80,7 @@ func (c stateChecker) brokenPromise(rec store.Record, state rules.State, now tim
 	case state == rules.StateFailed && paid:
 		return "failed means that nothing was paid"
 	case (state == rules.StateFailed) != (next.Outcome == outcome.Failed):
-		return "a duplicate gets ErrFailed exactly if the state is failed"
+		return "a duplicate gets ErrFailed if and only if the state is failed"
 	case unproven && !repeatable && !leased && !rec.Terminal() && state != rules.StateUnknown:
 		return "an unrecorded payment without a live lease is unknown"
 	case next.Outcome == outcome.Unknown && state != rules.StateUnknown:
@@ -108,7 +108,8 @@ func (c stateChecker) checkExhaustion(rec store.Record) string {
 	}
 	state := c.stateOf(d.Next, fixedNow())
 	if state != rules.StateUnknown && (state == rules.StateExhausted) != (d.Outcome == outcome.Exhausted) {
-		return fmt.Sprintf("exhausted means that the attempts are used up; but %s has left %s", d.Outcome, state)
+		return fmt.Sprintf("exhausted means that the attempts are used up; but outcome %s led to state %s",
+			d.Outcome, state)
 	}
 	return ""
 }

@@ -47,7 +47,7 @@ func TestEachStateKeepsItsPromise(t *testing.T) {
 		rules.StateCompleted, rules.StateFailed, rules.StateTerminated, rules.StatePartial,
 	} {
 		if !seen[state] {
-			t.Errorf("no record was %s", state)
+			t.Errorf("no record reached state %s", state)
 		}
 	}
 }
@@ -76,7 +76,7 @@ func TestWrongStatesAreCaught(t *testing.T) {
 		}
 		promise, _, _ := strings.Cut(checkStates(mutant, map[rules.State]bool{}), "; but")
 		if promise == "" || !strings.Contains(promise, m.want) {
-			t.Errorf("%s shown as %s: got the broken promise %q, want one about %q", m.right, m.says, promise, m.want)
+			t.Errorf("%s shown as %s: got violation %q, want one about %q", m.right, m.says, promise, m.want)
 		}
 	}
 }

@@ -209,7 +209,7 @@ func (m *model) callStore(s *worldState, i int) {
 		m.applyDecision(&lost, w.pendingEvent, i, c)
 		lost.workers[i].hasUnconfirmedWrite = true
 		d := storeCallMove(i, w.pendingEvent, a, c)
-		d.description = "gets no response, though it was written"
+		d.description = "gets no response, although its write succeeded"
 		m.emit(d, lost)
 		// A successful claim may also be delayed before it is stored. The model tracks one such claim for each worker.
 		if w.pendingEvent == claim && a.outcome == outcome.Claimed && w.pendingClaimRecord == 0 {
@@ -218,7 +218,7 @@ func (m *model) callStore(s *worldState, i int) {
 			l := &late.workers[i]
 			l.pendingClaimRecord = a.next
 			l.claimExpectsRecord = m.hasLiveRecord(&late)
-			const does = "gets no response to its claim, which is still on its way"
+			const does = "gets no response to its claim, which is still in flight"
 			m.emit(move{actor: int8(i), description: does, clock: c}, late) //nolint:gosec // i < 3
 		}
 	}
@@ -274,7 +274,7 @@ func (m *model) abandonClaim(s *worldState, i int) {
 	m.emit(storeCallMove(i, v, a, noSkew), n)
 	n = *s
 	n.workers[i].endDelivery()
-	m.emit(move{actor: int8(i), description: "gives up its claim, and cannot say so"}, n) //nolint:gosec // i < 3
+	m.emit(move{actor: int8(i), description: "abandons its claim but fails to withdraw it"}, n) //nolint:gosec // i < 3
 }
 
 // handleStoreResponse applies the store's response to a worker.
@@ -354,6 +354,6 @@ func (m *model) deliverLateCalls(s *worldState, i int) {
 		l.lateStep = 0
 		l.lateKey = 0
 		l.lateRequestAge = 0
-		m.emit(move{actor: theProvider, description: "executes a request that came late"}, n)
+		m.emit(move{actor: theProvider, description: "executes a delayed request"}, n)
 	}
 }

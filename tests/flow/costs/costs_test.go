@@ -51,10 +51,10 @@ func TestCostsOfPaths(t *testing.T) {
 
 const costsHeader = `# Cost of each path
 
-The tests of this package count these figures on an emulator, under Lookup unless a row says otherwise. Keys have 26
-characters, and the provider's ids have 27. Write units include the index.
+The tests in this package measure these costs on an emulator, using Lookup unless a row says otherwise. Keys are 26
+characters long, and provider IDs are 27. Write units include the index.
 
-| path | DynamoDB requests | write units | read units | write units of the index | SQS calls to send |
+| path | DynamoDB requests | write units | read units | index write units | SQS send calls |
 |---|---|---|---|---|---|
 `
 
@@ -72,7 +72,7 @@ func TestCostsMatchTheGoldenFile(t *testing.T) {
 		}
 	}
 	if got, err := os.ReadFile(file); err != nil || string(got) != want.String() {
-		t.Errorf("%s differs from the paths of this package (error: %v); run make golden", file, err)
+		t.Errorf("%s is out of date (error: %v); run make golden", file, err)
 	}
 }
 
@@ -97,7 +97,7 @@ func TestDeployingPageShowsTheCommonCosts(t *testing.T) {
 			t.Fatalf("no path is named %q", name)
 		}
 		if row := fmt.Sprintf("| %s | %g |", label, paths[i].want.write); !strings.Contains(string(page), row) {
-			t.Errorf("docs/deploying.md lacks the row %s", row)
+			t.Errorf("docs/deploying.md is missing the row %s", row)
 		}
 	}
 }
@@ -164,7 +164,7 @@ func TestOutboxMessagesAreNextWorkersOperations(t *testing.T) {
 			slices.Sort(got)
 			slices.Sort(want)
 			if !slices.Equal(got, want) {
-				t.Errorf("got runs of %v, want one of each of %v", got, want)
+				t.Errorf("the handler ran for keys %v, want exactly once for each of %v", got, want)
 			}
 		})
 	}
@@ -185,7 +185,7 @@ func (h *harness) receive(url string, deliveries int) (ran []string) {
 		mu.Lock()
 		defer mu.Unlock()
 		if op.Key().Tenant != "acme" {
-			h.t.Errorf("got tenant %q, want that of the operation that sent it", op.Key().Tenant)
+			h.t.Errorf("got tenant %q, want the tenant of the sending operation", op.Key().Tenant)
 		}
 		ran = append(ran, op.Key().ID)
 		return "ok", nil
@@ -197,7 +197,7 @@ func (h *harness) receive(url string, deliveries int) (ran []string) {
 			mu.Lock()
 			defer mu.Unlock()
 			if e.Disposition != queue.Acked {
-				h.t.Errorf("got %v, want each acked", e.Disposition)
+				h.t.Errorf("got disposition %v, want every message to be acked", e.Disposition)
 			}
 			if deliveries--; deliveries == 0 {
 				stop()

@@ -75,7 +75,7 @@ func newHarness(t testing.TB) *harness {
 		t.Fatal(err)
 	}
 	if rep, err := dynamo.Setup(t.Context(), tables, table); err != nil || len(rep.Problems) > 0 {
-		t.Fatalf("the table cannot be made: %v %q", err, rep.Problems)
+		t.Fatalf("cannot create the table: %v %q", err, rep.Problems)
 	}
 	var err error
 	h.store, err = dynamo.New(tables, table, dynamo.Config{})

@@ -27,7 +27,7 @@ import (
 func apart() []path {
 	return []path{
 		{
-			"operation that commits two small items of yours",
+			"operation that commits two small application items in a transaction",
 			transactional, runs(writesEntry),
 			cost{requests: 2, write: 7},
 		},
@@ -37,11 +37,11 @@ func apart() []path {
 			cost{requests: 4, write: 8, read: 1},
 		},
 		{
-			"operation with a result of 300 KiB, kept by a blob store", toBlobs, runs(huge),
+			"operation with a result of 300 KiB, kept in a blob store", toBlobs, runs(huge),
 			cost{requests: 2, write: 2},
 		},
 		{
-			"duplicate of that, result read", func(h *harness) { toBlobs(h); _ = h.do(1, huge) },
+			"duplicate of that operation, reading its result", func(h *harness) { toBlobs(h); _ = h.do(1, huge) },
 			runs(huge),
 			cost{requests: 1, write: 1},
 		},
@@ -150,7 +150,7 @@ func readFirst() []path {
 			cost{requests: 3, write: 2, read: 1},
 		},
 		{
-			"duplicate of that",
+			"duplicate of that operation",
 			func(h *harness) { withReadFirst(h); _ = h.do(1, small) }, runs(small),
 			cost{requests: 1, read: 1},
 		},

@@ -77,12 +77,12 @@ func paths() []path {
 			cost{requests: 3, write: 3, sqs: 1},
 		},
 		{
-			"operation with three messages to a group of a FIFO queue", nil,
+			"operation with three messages to one FIFO message group", nil,
 			func(h *harness) { _ = h.do(1, sends(h.fifo)) },
 			cost{requests: 3, write: 3, sqs: 3},
 		},
 		{"operation with a result of 10 KiB", nil, runs(large), cost{requests: 2, write: 12}},
-		{"duplicate of that, result read", runs(large), runs(large), cost{requests: 1, write: 11}},
+		{"duplicate of that operation, reading its result", runs(large), runs(large), cost{requests: 1, write: 11}},
 		{
 			"operation with a result of 10 KiB that sends a message", nil,
 			func(h *harness) { _ = h.do(1, largeAndSends(h.standard)) },
@@ -167,7 +167,7 @@ func recovery() []path {
 			cost{requests: 3, write: 3},
 		},
 		{
-			"reconciler: empty lists of attention and of unsent messages", runs(small),
+			"reconciler: no records that need attention and no unsent messages", runs(small),
 			looksUp(undecided),
 			cost{requests: 32, read: 16},
 		},
@@ -181,7 +181,7 @@ func recovery() []path {
 			cost{requests: 35, write: 3, read: 17, index: 1},
 		},
 		{
-			"the same, a step that is found, so its handler can go on", lostLongAgo, looksUp(found),
+			"the same, a step that is found, so its handler can continue", lostLongAgo, looksUp(found),
 			cost{requests: 35, write: 4, read: 17, index: 2},
 		},
 		{
@@ -301,7 +301,7 @@ func calls() []path {
 			cost{requests: 1, read: 1},
 		},
 		{
-			"the same as a duplicate after completion: read",
+			"the same, but a duplicate after completion: read",
 			func(h *harness) { withLookup(h); paid(h) }, delivers(refundBody, tooOld, ""),
 			cost{requests: 1, read: 1},
 		},
@@ -352,7 +352,7 @@ func delivers(body string, age time.Duration, reason string) func(*harness) {
 	return func(h *harness) {
 		e := h.deliver(body, age)
 		if acked := e.Disposition == queue.Acked; e.Reason != reason || acked != (reason == "") {
-			h.t.Errorf("got %v for %q, %v, want the reason %q", e.Disposition, e.Reason, e.Err, reason)
+			h.t.Errorf("got %v with reason %q and error %v, want reason %q", e.Disposition, e.Reason, e.Err, reason)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func TestScanKeepsUpWithALargeTable(t *testing.T) {
 					ended := scan(t, s).ScannedAt
 					used := large.Usage()
 					if ended.IsZero() || used.Records < records || used.Records > records*103/100 {
-						t.Fatalf("got %d reads in %v, want each record once", used.Records, time.Since(began))
+						t.Fatalf("got %d reads in %v, want each record read once", used.Records, time.Since(began))
 					}
 					t.Logf("%v with %d readers and %.0f read units",
 						ended.Sub(began).Round(time.Minute), used.MaxInFlight, used.ReadUnits)

@@ -57,7 +57,7 @@ func takeSample(tb testing.TB) sample {
 	}
 	spent := h.costOf(func() { compareRefunds(tb, h.client, sampled) })
 	if spent.write > 0 {
-		tb.Errorf("a comparison has cost %g write units, want none", spent.write)
+		tb.Errorf("the comparison consumed %g write units, want none", spent.write)
 	}
 	rec, err := engine.FromClient(h.client).Load(tb.Context(), refundKey(0))
 	if err != nil {
@@ -92,7 +92,7 @@ func compareRefunds(tb testing.TB, client *dedupe.Client, refunds int) {
 	// The statement has no period, so the comparison must keep every step that has no matching line. This is the worst
 	// case for memory use.
 	if !errors.Is(err, compare.ErrInconclusive) || found.Matched != refunds-1 || len(found.Discrepancies) != 1 {
-		tb.Fatalf("got %d agreed, %d differences and %v; want all but one agreed",
+		tb.Fatalf("got %d matches, %d discrepancies and error %v; want all but one refund to match",
 			found.Matched, len(found.Discrepancies), err)
 	}
 }
@@ -159,6 +159,6 @@ func TestAComparisonCostsWhatTheGuideSays(t *testing.T) {
 	const round = 10_000
 	want := fmt.Sprintf("about %.0f0,000 read units", takeSample(t).readUnits/round)
 	if !strings.Contains(string(page), want) {
-		t.Errorf("docs/reconciliation.md does not say %q", want)
+		t.Errorf("docs/reconciliation.md does not contain %q", want)
 	}
 }

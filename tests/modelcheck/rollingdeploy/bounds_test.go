@@ -13,7 +13,7 @@ func scenarios() map[string]rollingdeploy.Scenario {
 func smallScenarios() map[string]rollingdeploy.Scenario {
 	return map[string]rollingdeploy.Scenario{
 		"two attempts": {Versions: growing(), Attempts: 2, Voids: 1},
-		"ends": {Attempts: 3, Overrides: 1, Late: true, Versions: []rollingdeploy.Version{
+		"terminal states": {Attempts: 3, Overrides: 1, Late: true, Versions: []rollingdeploy.Version{
 			version(rollingdeploy.AtLeastOnce, rollingdeploy.Job),
 			version(rollingdeploy.Lookup, rollingdeploy.TwoSteps),
 		}},
@@ -39,8 +39,8 @@ func largeScenarios() map[string]rollingdeploy.Scenario {
 		"late reports":           {Versions: reworked(), Attempts: 3, Voids: 1, Late: true},
 		"overrides":              {Versions: growing(), Attempts: 3, Voids: 1, Overrides: 1},
 		"declines":               {Versions: growing(), Attempts: 3, Voids: 1, Declines: true, Exhausts: true},
-		"keys that age":          {Versions: reworked(), Attempts: 3, Slow: true},
-		"all troubles": {
+		"expiring keys":          {Versions: reworked(), Attempts: 3, Slow: true},
+		"all faults": {
 			Versions: everyRecovery(rollingdeploy.Job, rollingdeploy.Call), Attempts: 3, Voids: 2, Overrides: 1,
 			Late: true, Slow: true, Exhausts: true, Declines: true,
 		},
