@@ -147,10 +147,10 @@ func (m *mix) bankFails(p *member, o *mixPayout, attempt int, key string) (takes
 	o.calls++
 	m.checkF2AttemptsAreCountedLocked(o, attempt)
 	if o.unknown {
-		m.complainLocked("%s reaches the bank again, although its outcome is unknown", o.Key)
+		m.complainLocked("%s was sent to the bank again although its outcome is unknown", o.Key)
 	}
 	if o.paidUnder != "" && o.paidUnder != key {
-		m.complainLocked("%s is paid twice, because its key has changed from %s to %s", o.Key, o.paidUnder, key)
+		m.complainLocked("%s was paid twice because its key changed from %s to %s", o.Key, o.paidUnder, key)
 	}
 	if p.timesOut {
 		o.unknown = true
@@ -205,7 +205,7 @@ func (s memberStore) reach() error {
 		<-time.After(slowWrite)
 	}
 	if fault == wrongCredentials {
-		return fmt.Errorf("%w: the credentials are not accepted", dedupe.ErrMisconfigured)
+		return fmt.Errorf("%w: the credentials were rejected", dedupe.ErrMisconfigured)
 	}
 	if fault == noStore {
 		return errReset

@@ -363,7 +363,7 @@ func (m *mix) pay(p *member, o *mixPayout) {
 	defer m.mu.Unlock()
 	if o.paid { // The bank honors the key, and SameKey may repeat an attempt that was cut off.
 		if o.cutOff == 0 {
-			m.complainLocked("%s reaches the bank again after its payment", o.Key)
+			m.complainLocked("%s was sent to the bank again after it was paid", o.Key)
 		}
 		return
 	}

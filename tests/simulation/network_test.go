@@ -93,21 +93,21 @@ func (l link) troubled(ctx context.Context, r *http.Request, body []byte) (*http
 		l.p.note(l.p.name, key, "%s never arrives", call)
 		return nil, errReset
 	case n < responseLost:
-		l.p.note(l.p.name, key, "%s arrives, its response does not", call)
+		l.p.note(l.p.name, key, "%s arrives, but its response is lost", call)
 		_, _ = l.forward(ctx, r, body)
 		return nil, errReset
 	case n < unavailable:
 		l.p.note(l.p.name, key, "%s finds the service unavailable", call)
 		return errorResponse(r, http.StatusInternalServerError, "InternalServerError"), nil
 	case n < doneAndSaid:
-		l.p.note(l.p.name, key, "%s is done, and returns an error", call)
+		l.p.note(l.p.name, key, "%s takes effect but returns an error", call)
 		_, _ = l.forward(ctx, r, body)
 		return errorResponse(r, http.StatusInternalServerError, "InternalServerError"), nil
 	case n < throttled:
 		return errorResponse(r, http.StatusBadRequest, "ThrottlingException"), nil
 	case n < landsLate:
 		d := c.upTo(latest(call))
-		l.p.note(l.p.name, key, "%s gets lost, and arrives after %v", call, d)
+		l.p.note(l.p.name, key, "%s appears to fail, but arrives after %v", call, d)
 		l.p.all.Go(func() {
 			<-time.After(d)
 			//nolint:bodyclose // The body is in memory and is never read.

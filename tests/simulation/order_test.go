@@ -111,10 +111,10 @@ func (s *simulation) send(p *process, o order) {
 		err := s.transport.send(context.Background(), p, o)
 		if err == nil {
 			s.count(tally{asked: 1})
-			s.note(p.name, o.key, "is asked for, amount %d (%s)", o.amount, o.fate)
+			s.note(p.name, o.key, "is requested with amount %d (%s)", o.amount, o.fate)
 			return
 		}
-		s.note(p.name, o.key, "sent with amount %d, not confirmed, so it is sent again", o.amount)
+		s.note(p.name, o.key, "send with amount %d was not confirmed; retrying", o.amount)
 		<-time.After(time.Second)
 	}
 }

@@ -21,7 +21,7 @@ func callMutants() []mutant {
 			}),
 		},
 		{
-			name: "a reconciler completes a Call that has met a second step", breaks: rollingdeploy.NoCodeSkipped,
+			name: "a reconciler completes a Call whose record has two steps", breaks: rollingdeploy.NoCodeSkipped,
 			scenario: among(call, version(rollingdeploy.Lookup, rollingdeploy.TwoSteps)),
 			step: before(func(rec *store.Record, e *rules.Resolve) {
 				if e.To == store.StateCompleted && len(rec.Steps) > 1 {
@@ -30,7 +30,7 @@ func callMutants() []mutant {
 			}),
 		},
 		{
-			name: "a reconciler completes a Call that has met another step", breaks: rollingdeploy.NoCodeSkipped,
+			name: "a reconciler completes a Call based on a different step", breaks: rollingdeploy.NoCodeSkipped,
 			scenario: among(call, version(rollingdeploy.Lookup, rollingdeploy.Renamed)),
 			step: before(func(rec *store.Record, e *rules.Resolve) {
 				if e.To == store.StateCompleted && len(rec.Steps) == 1 {
@@ -39,7 +39,7 @@ func callMutants() []mutant {
 			}),
 		},
 		{
-			name: "a record stays a Call after its handler has grown", breaks: rollingdeploy.NoCodeSkipped,
+			name: "a record stays a Call after its handler gains a step", breaks: rollingdeploy.NoCodeSkipped,
 			scenario: among(call, version(rollingdeploy.Lookup, rollingdeploy.TwoSteps)),
 			step: after[rules.Claim](func(rec, next *store.Record, _ time.Time) {
 				if rec.Recovery.HandlerKind == store.HandlerCall {
@@ -61,14 +61,14 @@ func reconcileGroupMutants() []mutant {
 	nameReused := among(version(rollingdeploy.AtMostOnce, rollingdeploy.Call), renamed, successor)
 	return []mutant{
 		{
-			name: "a reconciler asks about another source's record", breaks: rollingdeploy.EffectAtMostOnce,
+			name: "a reconciler looks up another source's record", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: two,
 			step: before(func(rec *store.Record, e *rules.BeginReconcile) {
 				e.ReconcileGroup = rec.Recovery.ReconcileGroup
 			}),
 		},
 		{
-			name: "a message that reuses a key gives the right to ask", breaks: rollingdeploy.EffectAtMostOnce,
+			name: "a different request with the same key permits a lookup", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: two,
 			step: before(func(rec *store.Record, e *rules.Claim) {
 				if rec.State == store.StateUnknown {
@@ -119,7 +119,7 @@ func keyMutants() []mutant {
 			},
 		},
 		{
-			name: "a lookup function decides for an idempotency key", breaks: rollingdeploy.EffectAtMostOnce,
+			name: "a lookup function resolves a step that relies on its key", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: lookupAndKey,
 			step: before(func(rec *store.Record, e *rules.BeginReconcile) {
 				e.ReliesOnKey = e.ReliesOnKey || !rec.Downstream.KeyExpiresAt.IsZero()
@@ -133,7 +133,7 @@ func keyMutants() []mutant {
 			}),
 		},
 		{
-			name: "a lookup function decides for a step of AtMostOnce", breaks: rollingdeploy.EffectAtMostOnce,
+			name: "a lookup function resolves an AtMostOnce step", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(version(rollingdeploy.AtMostOnce, rollingdeploy.Call),
 				version(rollingdeploy.Lookup, rollingdeploy.Call)),
 			step: after[rules.ReleaseClaim](func(_, next *store.Record, _ time.Time) {
@@ -152,19 +152,19 @@ func keyDateMutants() []mutant {
 	ageing.Slow = true
 	return []mutant{
 		{
-			name: "a claim does not say that it relies on keys", breaks: rollingdeploy.EffectAtMostOnce,
+			name: "a claim does not record that it relies on keys", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(sameKey, lookup),
 			step: after[rules.Claim](func(_, next *store.Record, _ time.Time) {
 				next.Downstream.KeyExpiresAt = time.Time{}
 			}),
 		},
 		{
-			name: "StartStep does not say that its step relies on its key", breaks: rollingdeploy.EffectAtMostOnce,
+			name: "StartStep does not record that its step relies on its key", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(keyed, lookup),
 			step:     before(func(_ *store.Record, e *rules.StartStep) { e.KeyTTL = 0 }),
 		},
 		{
-			name: "StartStep leaves the previous step's reliance on its key", breaks: rollingdeploy.EffectAtMostOnce,
+			name: "StartStep keeps the previous step's reliance on its key", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(
 				version(rollingdeploy.LookupKeyedRefund, rollingdeploy.TwoSteps),
 				version(rollingdeploy.LookupKeyedBook, rollingdeploy.TwoSteps)),
@@ -175,7 +175,7 @@ func keyDateMutants() []mutant {
 			}),
 		},
 		{
-			name: "StartStep extends the life of a key in doubt", breaks: rollingdeploy.EffectAtMostOnce,
+			name: "StartStep extends the key TTL of an in-doubt step", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: ageing,
 			step: after[rules.StartStep](func(_, next *store.Record, now time.Time) {
 				next.Downstream.KeyExpiresAt = now.Add(12 * time.Hour)
@@ -214,19 +214,19 @@ func crashMutants() []mutant {
 		version(rollingdeploy.Lookup, rollingdeploy.OneStep))
 	return []mutant{
 		{
-			name: "a crash in a Call leaves no doubt", breaks: rollingdeploy.EffectAtMostOnce, scenario: call,
+			name: "a crashed Call is assumed unpaid", breaks: rollingdeploy.EffectAtMostOnce, scenario: call,
 			step: before(func(rec *store.Record, _ *rules.Claim) { rec.Recovery.Transactional = true }),
 		},
 		{
-			name: "listing an abandoned Call leaves no doubt", breaks: rollingdeploy.EffectAtMostOnce, scenario: call,
+			name: "an abandoned Call is assumed unpaid", breaks: rollingdeploy.EffectAtMostOnce, scenario: call,
 			step: before(func(rec *store.Record, _ *rules.BeginReconcile) { rec.Recovery.Transactional = true }),
 		},
 		{
-			name: "a crash in an open step leaves no doubt", breaks: rollingdeploy.EffectAtMostOnce, scenario: steps,
+			name: "a crashed step is assumed unpaid", breaks: rollingdeploy.EffectAtMostOnce, scenario: steps,
 			step: before(func(rec *store.Record, _ *rules.Claim) { dropOpenStep(rec) }),
 		},
 		{
-			name: "listing an abandoned open step leaves no doubt", breaks: rollingdeploy.EffectAtMostOnce,
+			name: "an abandoned step is assumed unpaid", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: steps,
 			step:     before(func(rec *store.Record, _ *rules.BeginReconcile) { dropOpenStep(rec) }),
 		},
@@ -266,7 +266,7 @@ func errorMutants() []mutant {
 			scenario: among(version(rollingdeploy.SameKey, rollingdeploy.Call)), step: asPlain,
 		},
 		{
-			name: "an error in an open step leaves no doubt", breaks: rollingdeploy.EffectAtMostOnce,
+			name: "a step that returns a plain error is assumed unpaid", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(sameKey, lookup),
 			step: after[rules.ReleaseClaim](func(rec, next *store.Record, _ time.Time) {
 				next.UnknownEffect = rec.UnknownEffect
@@ -304,16 +304,16 @@ func firstStepMutants() []mutant {
 	}
 	return []mutant{
 		{
-			name: "a first step has no step record, and is renamed", breaks: rollingdeploy.EffectAtMostOnce,
+			name: "an unrecorded first step is renamed", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: sameKey(rollingdeploy.OneStep, rollingdeploy.Renamed), step: skipsStepRecord,
 		},
 		{
-			name:     "a first step has no step record, and another is put before it",
+			name:     "a step is inserted before an unrecorded first step",
 			breaks:   rollingdeploy.EffectAtMostOnce,
 			scenario: sameKey(rollingdeploy.OneStep, rollingdeploy.BookFirst), step: skipsStepRecord,
 		},
 		{
-			name:     "a first step has no step record, and a Call inherits its unknown outcome",
+			name:     "a Call inherits the unknown outcome of an unrecorded first step",
 			breaks:   rollingdeploy.EffectAtMostOnce,
 			scenario: sameKey(rollingdeploy.Renamed, rollingdeploy.Call), step: skipsStepRecord,
 		},
@@ -334,12 +334,12 @@ func vouchMutants() []mutant {
 	}
 	return []mutant{
 		{
-			name: "allow-retry vouches for a handler that nobody has seen", breaks: rollingdeploy.EffectAtMostOnce,
+			name: "allow-retry approves a handler that was never rejected", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: withOverride(among(steps, plain)),
 			step:     vouchesIf(func(rec *store.Record) bool { return len(rec.Steps) > 0 }),
 		},
 		{
-			name:     "allow-retry vouches for a plain handler after a Job was rejected",
+			name:     "allow-retry approves a plain handler after a Job was rejected",
 			breaks:   rollingdeploy.EffectAtMostOnce,
 			scenario: withOverride(among(steps, plain, version(rollingdeploy.AtMostOnce, rollingdeploy.Job))),
 			step:     vouchesIf(rules.WasJobHandlerRejected),
@@ -360,12 +360,12 @@ func startedStepMutants() []mutant {
 	}
 	return []mutant{
 		{
-			name: "a Job runs over the steps of a plain handler", breaks: rollingdeploy.EffectAtMostOnce,
+			name: "a Job ignores steps started by a plain handler", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(version(rollingdeploy.AtMostOnce, rollingdeploy.TwoSteps), job),
 			step:     before(func(_ *store.Record, e *rules.Claim) { e.IsJob = false }),
 		},
 		{
-			name: "a plain handler runs over the steps of another kind", breaks: rollingdeploy.EffectAtMostOnce,
+			name: "a plain handler ignores the steps of a step-based handler", breaks: rollingdeploy.EffectAtMostOnce,
 			scenario: among(steps, version(rollingdeploy.AtMostOnce, rollingdeploy.NoSteps)),
 			step:     before(func(rec *store.Record, e *rules.Claim) { rec.Recovery.HandlerKind = e.HandlerKind }),
 		},
@@ -396,7 +396,7 @@ func expiryMutants() []mutant {
 	}
 	return []mutant{
 		{
-			name: "a listed record expires", breaks: rollingdeploy.UnresolvedStays, scenario: w,
+			name: "a record that needs attention expires", breaks: rollingdeploy.UnresolvedStays, scenario: w,
 			step: expires(true, false, false),
 		},
 		{
@@ -408,7 +408,7 @@ func expiryMutants() []mutant {
 			step: expires(false, false, true),
 		},
 		{
-			name: "a record that no message comes for keeps its expiry", breaks: rollingdeploy.UnresolvedStays,
+			name: "a record that is never redelivered keeps its expiry", breaks: rollingdeploy.UnresolvedStays,
 			scenario: w,
 			step: after[rules.BeginReconcile](func(rec, next *store.Record, _ time.Time) {
 				next.ExpiresAt = rec.ExpiresAt

@@ -48,11 +48,11 @@ func wantCaught(t *testing.T, all []mutant) {
 			t.Parallel()
 			found := rollingdeploy.Search(m.scenario, m.step, m.breaks)
 			if found.Broken == 0 {
-				t.Fatalf("not noticed; it should break: %v", m.breaks)
+				t.Fatalf("mutant was not caught, want a violation of: %v", m.breaks)
 			}
 			t.Logf("\n%s", found.Counterexample)
 			if own := rollingdeploy.Search(m.scenario, rollingdeploy.ApplyProductionRules, m.breaks); own.Broken != 0 {
-				t.Errorf("the real Apply breaks it too:\n%s", own.Counterexample)
+				t.Errorf("the real Apply also violates the invariant:\n%s", own.Counterexample)
 			}
 		})
 	}
@@ -99,12 +99,12 @@ func claimStepMutants() []mutant {
 	call := version(rollingdeploy.Lookup, rollingdeploy.Call)
 	return []mutant{
 		{
-			name: "an error before the request leaves the claim's step record", breaks: rollingdeploy.NoFalseDoubt,
+			name: "an error before the request leaves the step marked as started", breaks: rollingdeploy.NoFalseDoubt,
 			scenario: among(call),
 			step:     before(func(_ *store.Record, e *rules.ReleaseClaim) { e.StepOutcomes = nil }),
 		},
 		{
-			name:     "the claim's step record does not say that it relies on its key",
+			name:     "the claim's step record omits the key's TTL",
 			breaks:   rollingdeploy.EffectAtMostOnce,
 			scenario: among(version(rollingdeploy.LookupKeyedRefund, rollingdeploy.Call), call),
 			step:     before(func(_ *store.Record, e *rules.Claim) { e.KeyTTL = 0 }),
@@ -117,7 +117,7 @@ func giveUpMutants() []mutant {
 	job := among(version(rollingdeploy.AtLeastOnce, rollingdeploy.Job))
 	return []mutant{
 		{
-			name: "a Job gives up after an attempt in doubt", breaks: rollingdeploy.NoticeIsTrue, scenario: job,
+			name: "a Job gives up after an in-doubt attempt", breaks: rollingdeploy.NoticeIsTrue, scenario: job,
 			step: before(func(rec *store.Record, e *rules.ReleaseClaim) {
 				if e.GivesUp {
 					rec.UnknownEffect = store.UnknownEffectNone
@@ -133,7 +133,7 @@ func giveUpMutants() []mutant {
 			}),
 		},
 		{
-			name: "a Job gives up with Permanent after an attempt in doubt", breaks: rollingdeploy.NoticeIsTrue,
+			name: "a Job gives up with Permanent after an in-doubt attempt", breaks: rollingdeploy.NoticeIsTrue,
 			scenario: job,
 			step: before(func(rec *store.Record, e *rules.FailPermanently) {
 				if e.GivesUp {

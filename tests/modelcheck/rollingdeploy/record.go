@@ -207,9 +207,9 @@ func describeRecord(rec *store.Record) string {
 	for _, m := range rec.Steps {
 		add(true, m.Name+" "+m.State.String())
 	}
-	add(rec.MayHaveUnrecordedEffect(), "may have an effect")
+	add(rec.MayHaveUnrecordedEffect(), "may have had an effect")
 	add(!rec.Downstream.KeyExpiresAt.IsZero(), "relies on its key")
-	add(rec.Attention.Reasons != 0, "listed")
+	add(rec.Attention.Reasons != 0, "needs attention")
 	add(!rec.ExpiresAt.IsZero(), "expires")
 	add(rec.Downstream.VoidGeneration > 0, fmt.Sprint("generation ", rec.Downstream.VoidGeneration))
 	return text
@@ -249,5 +249,5 @@ func appendEncodedValue(text []byte, v reflect.Value) []byte {
 		}
 		return text
 	}
-	panic("a record holds a " + v.Type().String() + "; clear it in internRecord, or describe it here")
+	panic("a record holds a " + v.Type().String() + "; clear it in internRecord, or encode it here")
 }

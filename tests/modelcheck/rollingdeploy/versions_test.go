@@ -105,13 +105,13 @@ func TestAcceptedRisksRepeatAnEffect(t *testing.T) {
 		"allow-retry after an effect": {
 			Risk: rollingdeploy.BlindRetry, Overrides: 1, Versions: []rollingdeploy.Version{call},
 		},
-		"two providers' consumers get one request": {Versions: []rollingdeploy.Version{call, twin}},
+		"consumers with different providers get the same request": {Versions: []rollingdeploy.Version{call, twin}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			found := rollingdeploy.Search(w, rollingdeploy.ApplyProductionRules, rollingdeploy.EffectAtMostOnce)
 			if found.Broken == 0 {
-				t.Fatal("no effect was repeated; promise that, and remove the risk from the model")
+				t.Fatal("no effect was repeated; document this as a guarantee and remove the risk from the model")
 			}
 			t.Logf("\n%s", found.Counterexample)
 		})

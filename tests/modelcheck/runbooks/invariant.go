@@ -20,17 +20,17 @@ type Invariant string
 // The invariants. A manual payment and a request under a new key count as payments.
 const (
 	PaidOnce           Invariant = "nothing is paid twice"
-	StaysTerminated    Invariant = "a terminated operation is paid only if an operator wants its retry"
+	StaysTerminated    Invariant = "a terminated operation is paid only if an operator requests a retry"
 	CorrectionReplaces Invariant = "a request and its correction are not both paid"
-	CompletedIsPaid    Invariant = "the state completed means that every step was paid"
-	FailedIsUnpaid     Invariant = "the state failed means that neither a worker nor an operator has paid"
+	CompletedIsPaid    Invariant = "completed means that every step was paid"
+	FailedIsUnpaid     Invariant = "failed means that neither a worker nor an operator has paid"
 	NoHiddenPayment    Invariant = "a terminated record shows every step that was paid, or needs attention"
-	RedriveLeavesEnded Invariant = "a redrive leaves the dead letter of a failed or terminated operation"
+	RedriveLeavesEnded Invariant = "a redrive skips the dead letter of a failed or terminated operation"
 
 	// CompletedIsPaidAfterLostRetry replaces CompletedIsPaid in the one case where it is known not to hold: the
 	// provider accepts a retry's payment and later declines it, and a restore then erases that retry from the record.
 	// The next retry gets the same idempotency key, so the provider replays its acceptance without paying.
-	CompletedIsPaidAfterLostRetry Invariant = "the state completed means paid, even if a lost retry was declined late"
+	CompletedIsPaidAfterLostRetry Invariant = "completed means paid, even if a lost retry was declined late"
 )
 
 // checkInvariant records a violation of p by the current event if holds is false.

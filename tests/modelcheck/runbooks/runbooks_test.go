@@ -45,7 +45,7 @@ func requireInvariantsHold(t *testing.T, w runbooks.Scenario) (states int) {
 		known := w.Recovery == runbooks.SameKey &&
 			slices.Equal(c.Broken, []runbooks.Invariant{runbooks.CompletedIsPaidAfterLostRetry})
 		if !known {
-			t.Fatalf("the real code, in %+v:\n%s", w, c)
+			t.Fatalf("the real code violates an invariant in %+v:\n%s", w, c)
 		}
 	}
 	if found.States == 0 {
@@ -164,7 +164,7 @@ func TestEveryEventHappensUnlessItMustNot(t *testing.T) {
 	}
 	for name, n := range counts {
 		if (n == 0) != slices.Contains(impossible, name) {
-			t.Errorf("%q has happened %d times", name, n)
+			t.Errorf("event %q occurred %d times, want 0 if and only if it is listed as impossible", name, n)
 		}
 	}
 }
@@ -177,7 +177,7 @@ func requireBroken(
 	all := search(t, w, tools, p).Counterexamples
 	i := slices.IndexFunc(all, func(c runbooks.Counterexample) bool { return slices.Contains(c.Broken, p) })
 	if i < 0 {
-		t.Fatalf("not noticed; it should break: %s", p)
+		t.Fatalf("got no counterexample, want a violation of: %s", p)
 	}
 	t.Logf("\n%s", all[i])
 	return all[i]
