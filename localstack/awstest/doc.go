@@ -55,6 +55,6 @@
 //
 // tests/verifyaws checks this server against the AWS behavior that claimonce relies on. Tests with the integration
 // build tag compare it with other emulators on random call sequences. Where they disagree, this server follows the
-// tests that other projects have run on AWS or, failing that, the documentation. tests/verifyaws/README.md cites those
-// tests.
+// tests that other projects have validated on AWS or, failing that, the documentation. tests/verifyaws/README.md cites
+// those tests.
 package awstest
