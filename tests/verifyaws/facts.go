@@ -28,8 +28,8 @@ func dynamoFacts() []awsFact {
 		{id: "A17", name: "item-too-large", check: checkItemTooLarge},
 		{id: "A18", name: "units-by-kilobyte", check: checkWriteUnits},
 		{id: "A19", name: "nested-sizes", check: checkListAndMapSizeOverhead},
-		{id: "A20", noCheckReason: "a rejection doesn't report its cost; " +
-			"the metric ConsumedWriteCapacityUnits does, minutes later"},
+		{id: "A20", noCheckReason: "a rejected write doesn't report its cost; " +
+			"it appears only minutes later in the ConsumedWriteCapacityUnits metric"},
 		{id: "A21", name: "long-ids", check: checkMaxKeySize},
 		{id: "A22", name: "table-as-created", check: checkDescribeTable},
 		{id: "A23", name: "create-twice", check: checkCreateTableTwice},
@@ -39,16 +39,16 @@ func dynamoFacts() []awsFact {
 		{id: "A27", noCheckReason: "adding an index to a table takes minutes"},
 		{id: "A28", name: "ttl-is-told", check: checkDescribeTTL},
 		{id: "A29", name: "expired-is-there", check: checkExpiredItemReadable},
-		{id: "A30", noCheckReason: "TTL deletes within days"},
-		{id: "A31", noCheckReason: "it takes a second role that lacks the permissions"},
-		{id: "A32", noCheckReason: "a table on demand is throttled only under a load that costs money"},
+		{id: "A30", noCheckReason: "TTL deletion can take days"},
+		{id: "A31", noCheckReason: "requires a second role that lacks the permissions"},
+		{id: "A32", noCheckReason: "generating enough load to throttle an on-demand table costs money"},
 		{id: "A33", name: "reasons-in-order", check: checkTxReasonOrder},
 		{id: "A34", name: "all-or-nothing", check: checkTxAtomic},
 		{id: "A35", name: "token-once", check: checkTxTokenIdempotent},
 		{id: "A36", name: "token-mismatch", check: checkTxTokenMismatch},
 		{id: "A37", name: "one-action-an-item", check: checkTxOneActionPerItem},
 		{id: "A38", name: "hundred-actions", check: checkTxMaxActions},
-		{id: "A39", noCheckReason: "two calls would have to meet within a millisecond"},
+		{id: "A39", noCheckReason: "two calls would have to collide within a millisecond"},
 		{id: "A40", name: "each-reason-is-told", check: checkTxReasonPerAction},
 		{id: "A41", name: "double-units", check: checkTxWriteUnits},
 		{id: "A42", name: "too-large-in-transaction", check: checkTxItemTooLarge},
@@ -60,7 +60,7 @@ func dynamoFacts() []awsFact {
 		{id: "A49", name: "delete-on-condition", check: checkConditionalDelete},
 		{id: "A50", name: "batch-of-25", check: checkBatchWrite},
 		{id: "A141", noCheckReason: "adding an index to a table takes minutes"},
-		{id: "A143", noCheckReason: "it matters only without DescribeTable, and needs a table with other keys"},
+		{id: "A143", noCheckReason: "matters only if DescribeTable fails, and requires a different key schema"},
 	}
 	return wrapChecksToWaitForTable(list)
 }
@@ -85,7 +85,7 @@ func sqsFacts() []awsFact {
 		{id: "A56", name: "given-back", check: checkZeroVisibility},
 		{id: "A57", name: "twelve-hours-in-all", check: checkMaxTotalVisibility},
 		{id: "A58", name: "beyond-twelve-hours", check: checkMaxReceiveVisibility},
-		{id: "A59", noCheckReason: "it takes 12 hours"},
+		{id: "A59", noCheckReason: "would take 12 hours"},
 		{id: "A60", name: "no-handle", check: checkMalformedHandle},
 		{id: "A61", name: "hidden-after-delete", check: checkVisibilityAfterDelete},
 		{id: "A62", name: "hidden-after-expiry", check: checkVisibilityAfterExpiry},
@@ -99,7 +99,7 @@ func sqsFacts() []awsFact {
 		{id: "A70", name: "wakes-for-sent", check: checkLongPollWakesOnSend},
 		{id: "A71", name: "wakes-for-expired", check: checkLongPollWakesOnExpiry},
 		{id: "A72", name: "poll-limits", check: checkPollLimits},
-		{id: "A73", noCheckReason: "the source waits for its polls, so a false fact only costs time at a stop"},
+		{id: "A73", noCheckReason: "if this is false, the only cost is an unnecessary wait at shutdown"},
 		{id: "A74", name: "mebibyte", check: checkMaxMessageSize},
 		{id: "A75", name: "attributes-take-room", check: checkAttributesCountTowardSize},
 		{id: "A76", name: "trace-header", check: checkTraceHeader},
@@ -113,18 +113,18 @@ func sqsFacts() []awsFact {
 		{id: "A84", name: "missing-queue", check: checkMissingQueue},
 		{id: "A85", name: "moved-as-it-was", check: checkDLQKeepsMessage},
 		{id: "A86", name: "moved-keeps-time", check: checkDLQKeepsSentTimestamp},
-		{id: "A87", noCheckReason: "the shortest retention is a minute, and the deletion comes some time after"},
+		{id: "A87", noCheckReason: "the minimum retention period is a minute, and deletion is not immediate"},
 		{id: "A88", name: "redrive-is-new", check: checkRedriveAssignsNewID},
 		{id: "A89", name: "same-kind-of-dead", check: checkDLQTypeMustMatch},
-		{id: "A90", noCheckReason: "it is rare and cannot be triggered"},
-		{id: "A91", noCheckReason: "it takes 120,000 messages in flight"},
-		{id: "A92", noCheckReason: "it takes a second role that lacks the permissions"},
+		{id: "A90", noCheckReason: "duplicates are rare and cannot be triggered on demand"},
+		{id: "A91", noCheckReason: "requires 120,000 messages in flight"},
+		{id: "A92", noCheckReason: "requires a second role that lacks the permissions"},
 		{id: "A93", name: "bad-credentials-for-sqs", check: checkSQSBadCredentials},
-		{id: "A94", noCheckReason: "the shortest retention is a minute, and the deletion comes some time after"},
+		{id: "A94", noCheckReason: "the minimum retention period is a minute, and deletion is not immediate"},
 		{id: "A96", name: "sends-ten", check: checkSendBatch},
 		{id: "A97", name: "batch-too-long", check: checkBatchPayloadLimit},
 		{id: "A98", name: "messages-are-counted", check: checkMessageCounts},
-		{id: "A142", noCheckReason: "without it, the tools only show an earlier reason"},
+		{id: "A142", noCheckReason: "if this is false, the tools merely show an outdated dead-letter reason"},
 	}
 }
 
@@ -139,7 +139,7 @@ func fifoFacts() []awsFact {
 		{id: "A107", name: "fifo-attributes", check: checkFIFOAttributes},
 		{id: "A108", name: "group-needed", check: checkFIFORequiresGroup},
 		{id: "A109", name: "sent-once", check: checkFIFODedup},
-		{id: "A110", noCheckReason: "it takes five minutes"},
+		{id: "A110", noCheckReason: "would take five minutes"},
 		{id: "A111", name: "dedup-in-queue", check: checkFIFODedupAcrossGroups},
 		{id: "A112", name: "dedup-in-group", check: checkFIFODedupPerGroup},
 		{id: "A113", name: "dedup-by-content", check: checkDedupByContent},
@@ -147,19 +147,19 @@ func fifoFacts() []awsFact {
 		{id: "A115", name: "moved-in-group", check: checkDLQKeepsGroup},
 		{id: "A116", name: "moved-by-own-id", check: checkDLQReplacesDedupID},
 		{id: "A117", name: "redrive-on-fifo", check: checkFIFORedrive},
-		{id: "A118", noCheckReason: "retention takes a minute at least, " +
+		{id: "A118", noCheckReason: "the minimum retention period is a minute, " +
 			"and no attribute is documented to show the new time"},
 		{id: "A119", name: "attempt-repeated", check: checkReceiveAttemptID},
-		{id: "A120", noCheckReason: "it takes 120,000 messages in flight"},
+		{id: "A120", noCheckReason: "requires 120,000 messages in flight"},
 		{id: "A121", name: "fifo-by-name", check: checkFIFONameSuffix},
-		{id: "A122", noCheckReason: "the code is right with either response"},
+		{id: "A122", noCheckReason: "claimonce is correct with either behavior"},
 	}
 }
 
 func otherFacts() []awsFact {
 	return []awsFact{
-		{id: "A131", noCheckReason: "it takes a topic, which this program does not create"},
-		{id: "A132", noCheckReason: "it takes a topic, which this program does not create"},
-		{id: "A133", noCheckReason: "it takes a topic, which this program does not create"},
+		{id: "A131", noCheckReason: "requires an SNS topic, which this program does not create"},
+		{id: "A132", noCheckReason: "requires an SNS topic, which this program does not create"},
+		{id: "A133", noCheckReason: "requires an SNS topic, which this program does not create"},
 	}
 }
