@@ -26,13 +26,13 @@ func rowNamed(t *testing.T, name string) row {
 	return all[i]
 }
 
-// Chaos runs that find nothing prove something only if they would have found it. What is planted here has to be found,
-// and so has what docs/guarantees.md says is not promised.
+// A passing chaos run is meaningful only if it is able to detect bugs. The runs must catch every bug planted here, as
+// well as the duplicate effects that docs/guarantees.md explicitly does not rule out.
 func TestChaosFindsWhatIsWrong(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		row   string
-		first uint64 // seed: one that finds it, to save time
+		first uint64 // first seed to try; chosen to expose the bug quickly
 		bend  func(*row)
 		plant planted
 		want  string
@@ -86,8 +86,8 @@ func TestChaosFindsWhatIsWrong(t *testing.T) {
 			if c.bend != nil {
 				c.bend(&r)
 			}
-			// The scheduler has a say in each chaos run, so no single seed is sure to find it. The first find ends the
-			// search.
+			// Goroutine scheduling affects each chaos run, so no single seed is guaranteed to expose the bug. Try seeds
+			// until one does.
 			const most = 500
 			for seed := c.first; seed < c.first+most; seed++ {
 				for _, wrong := range simulate(t, seed, r, c.plant).complaints() {
@@ -102,7 +102,7 @@ func TestChaosFindsWhatIsWrong(t *testing.T) {
 	}
 }
 
-// unconditional puts a claim over whatever is stored.
+// unconditional is a faulty store that lets a new claim overwrite an existing record.
 type unconditional struct{ *clocked }
 
 func (u unconditional) CompareAndSwap(
@@ -115,7 +115,7 @@ func (u unconditional) CompareAndSwap(
 	return rec, err
 }
 
-// hasty deletes messages as they come.
+// hasty is a faulty SQS source that deletes messages as soon as it receives them.
 type hasty struct{ *sqs.Source }
 
 func (h hasty) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
@@ -123,7 +123,7 @@ func (h hasty) Receive(ctx context.Context, limit int) ([]*queue.Message, error)
 	return ackAll(ctx, h, all), err
 }
 
-// hastier lets the position pass them.
+// hastier is a faulty Kafka source that acks messages on receipt, so their offsets are committed too early.
 type hastier struct{ *kafka.Source }
 
 func (h hastier) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
@@ -133,12 +133,12 @@ func (h hastier) Receive(ctx context.Context, limit int) ([]*queue.Message, erro
 
 func ackAll(ctx context.Context, s queue.Source, all []*queue.Message) []*queue.Message {
 	for _, m := range all {
-		_, _ = s.Settle(ctx, m, queue.Settlement{Disposition: queue.Acked}) // a failure is the chaos run's
+		_, _ = s.Settle(ctx, m, queue.Settlement{Disposition: queue.Acked}) // injected faults may fail this
 	}
 	return all
 }
 
-// groupless hands out messages as if nothing depended on their order.
+// groupless is a faulty source that clears each message's group, so the consumer ignores FIFO order.
 type groupless struct{ *sqs.Source }
 
 func (g groupless) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
@@ -149,7 +149,7 @@ func (g groupless) Receive(ctx context.Context, limit int) ([]*queue.Message, er
 	return all, err
 }
 
-// mixing returns the results of other operations.
+// mixing is a faulty store that replaces each result with one that does not belong to the operation.
 type mixing struct{ *clocked }
 
 func (m mixing) CompareAndSwap(
@@ -161,7 +161,7 @@ func (m mixing) CompareAndSwap(
 	return m.clocked.CompareAndSwap(ctx, key, expect, next)
 }
 
-// agreeable shows every request as the one that was asked for before.
+// agreeable is a faulty store that hides key reuse by making the stored fingerprint match every request.
 type agreeable struct{ *clocked }
 
 func (a agreeable) CompareAndSwap(
@@ -174,7 +174,7 @@ func (a agreeable) CompareAndSwap(
 	return rec, err
 }
 
-// forgetful drops the steps of a retryable record.
+// forgetful is a faulty store that drops the steps of a retryable record.
 type forgetful struct{ *clocked }
 
 func (f forgetful) CompareAndSwap(
@@ -186,7 +186,7 @@ func (f forgetful) CompareAndSwap(
 	return f.clocked.CompareAndSwap(ctx, key, expect, next)
 }
 
-// hopeless stores a payment that was not found as declined.
+// hopeless is a faulty store that records an interrupted payment step as declined when its record becomes retryable.
 type hopeless struct{ *clocked }
 
 func (h hopeless) CompareAndSwap(

@@ -9,24 +9,24 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// These are the numbers of the promises in the comment of package sched. They are not taken from the code.
+// These values come from the guarantees in the documentation of package sched, not from its implementation.
 const (
 	maxParkedMessages, maxParkedBytes = 2000, 32 << 20
 
 	resumesWithin        = 15 * time.Second
 	perTroubledScope     = 200 * time.Millisecond
 	besideSuccesses      = 5 * time.Minute
-	beyondParkedLimit    = time.Hour * 11 / 10 // Jitter adds up to a tenth.
+	beyondParkedLimit    = time.Hour * 11 / 10 // Jitter adds up to 10%.
 	afterARestart        = 16 * time.Minute * 11 / 10
 	listedAfter          = 4 * time.Hour
 	unavailablePerSecond = 10
 	startsSoon           = time.Second
 
-	slowdownAfter = 5 // unknown outcomes
+	slowdownAfter = 5 // number of unknown outcomes that triggers the slowdown
 	maxPause      = time.Minute
 )
 
-// holdTime is the mean time for which a worker keeps a message that it cannot run. Jitter adds or takes up to half.
+// holdTime returns the mean time that a worker holds a message it cannot run. Jitter varies this by up to 50%.
 func holdTime(receives int) time.Duration {
 	return time.Duration(min(15*math.Pow(1.4, float64(receives-1)), 3600) * float64(time.Second))
 }
@@ -39,16 +39,17 @@ func maxHoldTimesIn(d time.Duration) (n int) {
 	return n
 }
 
-// firstBurst is how many failed calls a scope may make at once, in each process.
+// firstBurst returns the size of the initial burst of failed calls that a scope may make in each process.
 func (m *mix) firstBurst() int { return 2 * (2*m.workers + 16) }
 
-// slack covers the calls to the broker and the store around a handler.
+// slack allows time for the broker and store calls before and after a handler runs.
 const slack = 2 * time.Second
 
 // F1: A healthy scope gets its share of the slots, however many scopes are unavailable.
 //
-// The worker must first get through the queue to the healthy messages. Each message ahead of them may need a turn, but
-// those of a scope that is down only for its first burst. The check ends at the latest with the trouble.
+// The worker has to work through the queue before it reaches the healthy messages. Each message ahead of them may take
+// a turn in a slot, except that a scope that is down gets only its initial burst. The check stops waiting at end, when
+// the outage is over.
 func (m *mix) checkF1HealthyScopeGetsItsShare(end time.Time) {
 	const n = 2 * groupSize
 	m.send(m.fine, n, 0)
@@ -67,31 +68,31 @@ func (m *mix) checkF1HealthyScopeGetsItsShare(end time.Time) {
 	}
 }
 
-// f1AppliesLocked states the limits of F1.
+// f1AppliesLocked reports whether F1 is guaranteed in this run, given its documented limitations.
 func (m *mix) f1AppliesLocked() bool {
 	waiting := m.unpaidLocked() + m.badInAll()
 	switch {
-	case m.maxPartial > 0: // It bounds money, so it wins.
+	case m.maxPartial > 0: // MaxPartial limits the money at risk, so it takes precedence over F1.
 		return false
 	case slices.ContainsFunc(m.scopes, m.keepsSlots):
 		return false
-	case m.over == overKafka: // All must fit into the source, which keeps a quarter free for other partitions.
+	case m.over == overKafka: // The backlog must fit in the source's buffer, less 25% reserved for other partitions.
 		return !m.heavy || waiting <= heavyRecords*3/4
 	}
-	// Only partially completed payouts on their last receives stay in a full parked pool, and untried ones at a
-	// limit of 1.
+	// A full parked pool evicts everything except partially completed payouts on their last receives and, if
+	// maxReceiveCount is 1, payouts that have not been tried yet.
 	return m.oneStep && m.receives > 1 || m.fitsParkedLimit(waiting) || m.receives == 100
 }
 
-// keepsSlots reports whether the store may take a claim of the scope and then fail its further writes.
-// Such a handler keeps its slot while it tries to write, because it must not lose what it has done.
+// keepsSlots reports whether the store may accept a claim for the scope and then fail the subsequent writes. In that
+// case, the handler keeps its slot while it retries the write, so that its progress is not lost.
 func (m *mix) keepsSlots(c *scope) bool { return c.byStore && (c.kind != down || m.lead > 0) }
 
 func (m *mix) fitsParkedLimit(messages int) bool {
 	return messages < maxParkedMessages && (!m.heavy || messages < maxParkedBytes/heavySize)
 }
 
-// turnsAheadLocked counts the messages of other scopes that may start before the worker has reached the queue's end.
+// turnsAheadLocked counts the messages from other scopes that may start before the worker reaches the end of the queue.
 func (m *mix) turnsAheadLocked() (turns int) {
 	for _, c := range m.scopes {
 		if c.kind == down && !c.passed {
@@ -103,8 +104,8 @@ func (m *mix) turnsAheadLocked() (turns int) {
 	return turns
 }
 
-// timeForTurns returns how long a scope with an equal share needs for n starts in one process.
-// It must wait for the running calls first, and the payouts of a group run one after the other.
+// timeForTurns returns how long a scope with an equal share of the slots needs to start n messages in one process. It
+// allows for calls that are already running, and for the payouts in a group running sequentially.
 func (m *mix) timeForTurns(n int) time.Duration {
 	slowest := m.work
 	for _, c := range m.scopes {
@@ -114,8 +115,8 @@ func (m *mix) timeForTurns(n int) time.Duration {
 	return slowest*time.Duration(n*(len(m.scopes)+1))/time.Duration(m.workers) + (1+groupSize)*slowest
 }
 
-// F2: An outage costs no attempts for 24 hours. A stop while the store fails an attempt's writes is like a crash.
-// Any other error costs an attempt, unless a stop has interrupted it.
+// F2: An outage uses no attempts for 24 hours. However, shutting down while the store is failing an attempt's writes
+// counts as a crash. Any other error uses an attempt, unless the attempt was interrupted by a shutdown.
 func (m *mix) checkF2AttemptsAreCountedLocked(o *mixPayout, attempt int) {
 	if most := 1 + o.failures + o.cutOff; attempt > most {
 		m.complainLocked("F2: %s is in attempt %d, want at most %d", o.Key, attempt, most)
@@ -125,14 +126,14 @@ func (m *mix) checkF2AttemptsAreCountedLocked(o *mixPayout, attempt int) {
 	}
 }
 
-// F2: Within the limit on parked messages, an outage costs one receive for each hold time,
-// and none with a receive limit of 5 or less. Such returns may use a quarter of a limit of 10.
+// F2: As long as the backlog fits in the parked pool, an outage costs a message one receive per hold time. With a
+// maxReceiveCount of 10, these nacks may use up a quarter of the receives, and with 5 or less, none.
 func (m *mix) checkF2ReceivesAreFewLocked(o *mixPayout, receives int) {
 	if m.over == overKafka || !m.troubled || o.scope.kind != down || o.bad || !m.fitsParkedLimit(m.backlogs()) {
 		return
 	}
-	most := 2 + 2*m.restarts          // A busy worker may pass a message on, and a last poll may get it again.
-	for _, other := range m.payouts { // A group goes back with its head, which may have ended since.
+	most := 2 + 2*m.restarts          // Allow for an offload, and for a final poll that receives it again.
+	for _, other := range m.payouts { // A group is nacked along with its head, which may have since finished.
 		if other.Group == o.Group {
 			most += other.failures
 		}
@@ -142,20 +143,20 @@ func (m *mix) checkF2ReceivesAreFewLocked(o *mixPayout, receives int) {
 	case 10:
 		most += m.receives / 4
 	case 100:
-		most += min(o.offloaded, m.receives/4) + maxHoldTimesIn(age) // Passing on may use a quarter of the receives.
+		most += min(o.offloaded, m.receives/4) + maxHoldTimesIn(age) // Offloading may use a quarter of the receives.
 	}
 	if receives > most {
 		m.complainLocked("F2: %s has %d receives after %v, want at most %d", o.Key, receives, age, most)
 	}
 }
 
-// A budget is the failed calls that F3 allows one scope in one process.
+// A budget tracks how many failed calls F3 allows one scope to make in one process.
 type budget struct{ usual, slowed bucket }
 
 func (m *mix) budgetLocked(p *member, c *scope) *budget {
 	if p.budgets[c] == nil {
 		burst := float64(m.firstBurst())
-		running := float64(m.workers + 2) // These calls began before the first Retry-After came.
+		running := float64(m.workers + 2) // calls that started before the first Retry-After arrived
 		pause := min(max(c.retryAfter, time.Second), resumesWithin)
 		p.budgets[c] = &budget{
 			usual:  bucket{rate: unavailablePerSecond, burst: burst, tokens: burst, at: time.Now()},
@@ -165,14 +166,16 @@ func (m *mix) budgetLocked(p *member, c *scope) *budget {
 	return p.budgets[c]
 }
 
-// earn lets a success allow two more calls. Those of the latest successes, one for each worker, add to a full burst.
+// earn credits the budget with two more calls after a success. Credit from the most recent successes, up to one success
+// per worker, may exceed the burst size.
 func (b *budget) earn(workers int) {
 	b.usual.tokens = min(b.usual.tokens+2, b.usual.burst+2*float64(workers))
 	b.slowed.add(2)
 }
 
-// F3: Each unavailable scope makes a first burst of calls, and then about ten a second in each process.
-// Retry-After holds its message. It slows the scope to one first try and one retry in each pause, or in 15 s.
+// F3: Each unavailable scope makes an initial burst of calls, and then about ten per second in each process. A
+// Retry-After delays the message that received it. It also slows the whole scope to one first attempt and one retry per
+// Retry-After interval, or per 15 s if that is shorter.
 func (m *mix) checkF3CallsAreFewLocked(p *member, o *mixPayout, isUnavailable bool) {
 	if early := time.Until(o.notBefore); early > 0 {
 		m.complainLocked("F3: %s is tried %v before its Retry-After is over", o.Key, early)
@@ -190,7 +193,7 @@ func (m *mix) checkF3CallsAreFewLocked(p *member, o *mixPayout, isUnavailable bo
 	}
 }
 
-// F4: Work resumes within 15 s, or 0.2 s for each troubled scope. This check ends the trouble.
+// F4: After an outage, work resumes within 15 s, or 0.2 s per affected scope. This check starts by ending the outage.
 func (m *mix) checkF4WorkResumes() {
 	ended := time.Now()
 	limits := map[*scope]time.Duration{}
@@ -206,7 +209,7 @@ func (m *mix) checkF4WorkResumes() {
 			}
 		}
 	})
-	defer m.checkDeadLetters() // A dead letter would explain why a payout never ends.
+	defer m.checkDeadLetters() // A dead letter would explain why a payout never completes.
 	m.checkF4AllIsPaid("after the trouble", 0)
 	m.locked(func() {
 		for c, limit := range limits {
@@ -220,8 +223,8 @@ func (m *mix) checkF4WorkResumes() {
 	})
 }
 
-// checkF4AllIsPaid waits until all payouts are paid, except those that are always unavailable.
-// Which limits of F4 apply may show only meanwhile, for example when a message goes back.
+// checkF4AllIsPaid waits until all payouts are paid, except those that are always unavailable. It recomputes the
+// deadline before failing, because an event during the wait, such as a nack, can extend the delay that F4 allows.
 func (m *mix) checkF4AllIsPaid(when string, extra time.Duration) {
 	began := time.Now()
 	var work, limit time.Duration
@@ -237,14 +240,14 @@ func (m *mix) checkF4AllIsPaid(when string, extra time.Duration) {
 
 func (m *mix) resumeLimitLocked(c *scope) time.Duration {
 	limit := m.excuseLocked(c) + m.timeForTurns(1)
-	if m.maxPartial > 0 { // The scope may have to wait for the partially completed payouts of any other.
+	if m.maxPartial > 0 { // The scope may have to wait for any other scope's partially completed payouts.
 		limit = m.longestExcuseLocked() + m.timeForTurns(m.maxPartial+m.workers)
 	}
 	return limit + c.untilTakeover()
 }
 
-// untilTakeover returns how long the attempts that were cut off may still delay the scope. Their messages wait for the
-// end of the lease, with a margin for the clocks, and jitter adds up to a tenth.
+// untilTakeover returns how much longer interrupted attempts may delay the scope. Their messages must wait for the
+// lease to expire, plus a margin for clock skew and up to 10% jitter.
 func (s *scope) untilTakeover() (longest time.Duration) {
 	const clockMargin = 5 * time.Second
 	for _, l := range s.leases {
@@ -263,15 +266,15 @@ func (m *mix) holdsGoodPayoutLocked(c *scope) bool {
 	return false
 }
 
-// excuseLocked returns how long F4 and its limits let a held message wait, if slots are free.
+// excuseLocked returns the longest that F4 allows a held message to wait when slots are free.
 func (m *mix) excuseLocked(c *scope) time.Duration {
 	wait := max(resumesWithin, time.Duration(len(m.scopes))*perTroubledScope)
 	wait += time.Duration(c.bad)*resumesWithin + c.retryAfter + slack
-	wait += m.fault.delay() // The calls that began before the fault's end keep their slots.
+	wait += m.fault.delay() // Calls that started during the fault still occupy their slots.
 	if m.incident == unknownOutcomes {
 		wait += maxPause
 	}
-	if m.hasFailingBank() { // The calls that began before the end of the outage keep their slots.
+	if m.hasFailingBank() { // Calls that started during the outage still occupy their slots.
 		wait += bankTimeout
 	}
 	if c.passed {
@@ -280,17 +283,17 @@ func (m *mix) excuseLocked(c *scope) time.Duration {
 	return wait
 }
 
-// awayLocked returns how long the limits of F4 let a message stay in the broker after it went back.
+// awayLocked returns the longest that F4 allows a nacked message to wait in the broker.
 func (m *mix) awayLocked(c *scope) time.Duration {
 	switch {
-	case c.requeued && !m.fitsParkedLimit(m.backlogs()): // An overflow can wait longer than a failed attempt.
+	case c.requeued && !m.fitsParkedLimit(m.backlogs()): // An evicted message can wait longer than a failed one.
 		return beyondParkedLimit
 	case m.hasFailingBank():
 		return max(m.longestBackoff(), afterARestart)
 	case !c.requeued:
 		return 0
 	case m.restarts > 0 && m.over == overFIFO && m.fault.hitsStore() && len(c.leases) > 0:
-		return m.visibility() // The stop has abandoned a head, and the rest of its group must not overtake it.
+		return m.visibility() // A shutdown abandoned the head of a group, and the rest must not overtake it.
 	case m.restarts > 0:
 		return afterARestart
 	}
@@ -304,7 +307,7 @@ func (m *mix) backlogs() (messages int) {
 	return messages
 }
 
-// longestExcuseLocked covers the last message of any scope.
+// longestExcuseLocked returns the longest delay that F4 allows for any message in any scope.
 func (m *mix) longestExcuseLocked() (longest time.Duration) {
 	for _, c := range m.scopes {
 		longest = max(longest, m.excuseLocked(c)+m.awayLocked(c))
@@ -312,20 +315,21 @@ func (m *mix) longestExcuseLocked() (longest time.Duration) {
 	return longest
 }
 
-// timeForAllLocked returns twice the time that one process needs for the unpaid payouts, and for a try of the bad ones.
+// timeForAllLocked returns twice the time that one process needs to complete the unpaid payouts and to try each
+// permanently unavailable payout once.
 func (m *mix) timeForAllLocked() time.Duration {
 	need := time.Duration(m.unpaidLocked()) * (m.work + writesPerPayout*writeTakes)
 	var interleaved time.Duration
 	for _, c := range m.scopes {
 		need += time.Duration(c.bad) * c.takes
-		if m.workers == 1 && c.bad > 0 { // One slot cannot be shared, so first tries and retries alternate.
+		if m.workers == 1 && c.bad > 0 { // With a single slot, first attempts and retries alternate.
 			interleaved += time.Duration(c.unpaid) * c.takes
 		}
 	}
 	return 2*need/time.Duration(m.workers) + interleaved + m.timeForTurns(1)
 }
 
-// F5: An operation that is unavailable for four hours is listed for an operator, and no other is.
+// F5: An operation is flagged as needing attention once it has been unavailable for four hours, and no sooner.
 func (m *mix) checkF5LongOutagesAreListed() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -344,8 +348,9 @@ func (m *mix) checkF5LongOutagesAreListed() {
 	}
 }
 
-// F6: A healthy worker holds only what it can start soon. That is what its handlers start in a second, up to three for
-// each, and one batch. On a FIFO queue the rest of a group comes with its head.
+// F6: A healthy worker holds only messages that it can start soon. It may prefetch one second's worth of work (at most
+// three messages per handler) plus one batch. A FIFO group counts as one message, because the rest of the group is
+// delivered along with its head.
 func (m *mix) checkF6HealthyWorkerHoldsLittleLocked(p *member) {
 	if !m.healthy {
 		return
@@ -353,7 +358,7 @@ func (m *mix) checkF6HealthyWorkerHoldsLittleLocked(p *member) {
 	lanes := map[string]bool{}
 	for _, o := range p.held {
 		switch {
-		case o.paid: // It waits for its ack.
+		case o.paid: // Only the ack is pending.
 		case m.over == overFIFO:
 			lanes[o.Group] = true
 		default:
@@ -367,10 +372,10 @@ func (m *mix) checkF6HealthyWorkerHoldsLittleLocked(p *member) {
 	}
 }
 
-// F7: On SQS with a receive limit of 100, one worker's trouble does not keep messages from the healthy workers.
+// F7: On SQS with a maxReceiveCount of 100, an unhealthy worker does not keep messages from the healthy workers.
 //
-// The unhealthy worker may receive a message again and again, so no time is certain for the last one. Each hold time
-// is certain, though. Where F7 promises nothing, the incident just lasts as planned.
+// The unhealthy worker may receive the same message repeatedly, so there is no deadline for the last few messages. Each
+// individual hold time is bounded, though. If F7 does not apply, the check simply waits out the incident.
 func (m *mix) checkF7HealthyWorkersTakeOver() {
 	if m.over == overKafka || m.receives < 100 || m.timingOut == m.processes {
 		<-time.After(m.lasts)
@@ -393,7 +398,7 @@ func (m *mix) checkF7HoldTimesEndLocked(p *member) {
 	const noticedWithin = 10 * time.Second
 	turn := m.work + m.fault.delay() + slack
 	if m.fault == slowCalls && m.outageFirst {
-		turn += time.Minute // After an outage, a message waits so long for a slot before it goes back.
+		turn += time.Minute // After an outage, a message waits this long for a slot before it is nacked.
 	}
 	for message, o := range p.held {
 		limit := holdTime(message.ReceiveCount)*3/2 + noticedWithin + groupSize*turn
@@ -407,7 +412,8 @@ func (m *mix) checkF7HoldTimesEndLocked(p *member) {
 	}
 }
 
-// followsLocked reports whether the process also holds the head of the payout's FIFO group, whose hold time decides.
+// followsLocked reports whether the payout is queued behind a FIFO group head that the process also holds. If so, the
+// head's hold time applies.
 func (m *mix) followsLocked(p *member, o *mixPayout) bool {
 	if m.over != overFIFO || o.paid {
 		return false
@@ -416,7 +422,7 @@ func (m *mix) followsLocked(p *member, o *mixPayout) bool {
 	return head != o && slices.Contains(slices.Collect(maps.Values(p.held)), head)
 }
 
-// overdueLocked counts the unpaid payouts that the healthy workers should get.
+// overdueLocked counts the unpaid payouts that the healthy workers should take over.
 func (m *mix) overdueLocked(unhealthy *member) (n int) {
 	for _, o := range m.payouts {
 		if !o.paid && !o.unknown && !o.deadLetter && !m.mayStayLocked(unhealthy, o) {
@@ -426,8 +432,8 @@ func (m *mix) overdueLocked(unhealthy *member) (n int) {
 	return n
 }
 
-// mayStayLocked states the limits of F7. A payout stays, with its FIFO group, if it counts against MaxPartial, or if
-// its handler has run and the process cannot write the outcome.
+// mayStayLocked reports whether the payout is exempt from F7. A process may keep a payout, along with its FIFO group,
+// if the payout counts against MaxPartial, or if its handler has run and the process cannot write the outcome.
 func (m *mix) mayStayLocked(p *member, o *mixPayout) bool {
 	for _, other := range p.held {
 		together := other == o || m.over == overFIFO && other.Group == o.Group
@@ -438,8 +444,8 @@ func (m *mix) mayStayLocked(p *member, o *mixPayout) bool {
 	return false
 }
 
-// F9: After five unknown outcomes, a process starts one message in each pause. The running handlers may each add one.
-// The pause grows from a second to a minute, which takes 13 more.
+// F9: After five unknown outcomes, a process pauses between messages. Each handler that is already running may add one
+// more unknown outcome. Another 13 can occur while the pause grows from a second to a minute.
 func (m *mix) checkF9UnknownOutcomesAreFewLocked(p *member) {
 	const whilePausesGrow = 13
 	if p.unknown == 0 {
@@ -453,15 +459,16 @@ func (m *mix) checkF9UnknownOutcomesAreFewLocked(p *member) {
 	}
 }
 
-// checkMaxPartialLocked checks the setting for which F1 gives way. The running handlers may each add one.
+// checkMaxPartialLocked checks that the process respects MaxPartial, which takes precedence over F1. Each running
+// handler may add one payout beyond the limit.
 func (m *mix) checkMaxPartialLocked(p *member) {
 	if n := len(p.partial); m.maxPartial > 0 && n >= m.maxPartial+m.workers {
 		m.complainLocked("a process begins a payout while it holds %d partially completed ones", n)
 	}
 }
 
-// checkOrderLocked checks that no promise costs a group its order, even with a retry topic.
-// Only a message whose attempt has failed or was cut off may move there, to wait for its back-off or the lease.
+// checkOrderLocked checks that the payouts in a group complete in order. With a retry topic, a message may be overtaken
+// only after a failed or interrupted attempt, when it moves to that topic to wait out its backoff or the lease.
 func (m *mix) checkOrderLocked(o *mixPayout) {
 	if m.over == "" {
 		return

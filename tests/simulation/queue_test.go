@@ -25,14 +25,14 @@ import (
 
 const workQueue, deadQueue, fifoSuffix = "work", "dead", ".fifo"
 
-// sqsQueue is the transport over SQS.
+// sqsQueue is the SQS implementation of transport.
 type sqsQueue struct {
 	s          *simulation
-	work, dead string // names
+	work, dead string // queue names
 	url        string
 
 	mu     sync.Mutex
-	handed map[string]awstest.Message // by receipt handle
+	handed map[string]awstest.Message // delivered messages, keyed by receipt handle
 }
 
 func newQueue(s *simulation) (*sqsQueue, error) {
@@ -91,7 +91,7 @@ func (q *sqsQueue) deadLetters() (all []deadLetter) {
 	return all
 }
 
-// redrive is what an operator does when all is well again.
+// redrive moves the dead letters back to the work queue, as an operator would after an incident.
 func (q *sqsQueue) redrive() error {
 	_, err := sqs.NewFromConfig(q.s.aws(q.s.server.Client())).StartMessageMoveTask(context.Background(),
 		&sqs.StartMessageMoveTaskInput{
@@ -100,8 +100,9 @@ func (q *sqsQueue) redrive() error {
 	return err
 }
 
-// RoundTrip implements [http.RoundTripper]: the server's side of all links. Here is seen what really happens to
-// messages, whatever a worker is told, and here SQS takes the liberty to deliver again what is being worked on.
+// RoundTrip implements [http.RoundTripper]. It sits between the faulty network and the server, so it observes what
+// actually happens to each message, regardless of the response a worker gets. It also simulates at-least-once delivery
+// by occasionally redelivering a message that is still being processed.
 func (q *sqsQueue) RoundTrip(r *http.Request) (*http.Response, error) {
 	_, call, _ := strings.Cut(r.Header.Get("X-Amz-Target"), ".")
 	ordered := q.s.fifo != nil && call == "SendMessage"
@@ -141,7 +142,8 @@ func (q *sqsQueue) RoundTrip(r *http.Request) (*http.Response, error) {
 	return res, err
 }
 
-// rejectsDelete decides whether a delete fails permanently. Retries hide most of a link's troubles from the worker.
+// rejectsDelete decides whether a delete fails with a non-retryable error. Ordinary network faults are not enough,
+// because retries hide most of them from the worker.
 func (q *sqsQueue) rejectsDelete() bool {
 	return q.s.row.badDeletes && q.s.chaosActive.Load() && q.s.dice.about("rejected deletes").one(2)
 }
@@ -174,21 +176,21 @@ func (q *sqsQueue) handOut(response []byte) error {
 	return nil
 }
 
-// again makes a message visible that somebody has.
+// again makes an in-flight message visible after a delay, so that it is redelivered.
 func (q *sqsQueue) again(handle string, after time.Duration) {
 	<-time.After(after)
 	_, err := sqs.NewFromConfig(q.s.aws(q.s.server.Client())).ChangeMessageVisibility(context.Background(),
 		&sqs.ChangeMessageVisibilityInput{
 			QueueUrl: &q.url, ReceiptHandle: &handle, VisibilityTimeout: 0,
 		})
-	if err == nil { // else it is gone, or somebody else's by now
+	if err == nil { // An error means that the message was already deleted or redelivered.
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		q.s.note("queue", q.handed[handle].Attributes[queue.DefaultKeyAttribute], "delivers the message again")
 	}
 }
 
-// deleted looks at what a deletion removed.
+// deleted checks each message that a delete request actually removed from the queue.
 func (q *sqsQueue) deleted(request []byte, before map[string]awstest.Message) error {
 	var in struct {
 		ReceiptHandle string
@@ -210,7 +212,7 @@ func (q *sqsQueue) deleted(request []byte, before map[string]awstest.Message) er
 	return nil
 }
 
-// groupsInAll is few, so that much waits behind what has trouble.
+// groupsInAll is the number of FIFO groups. It is small so that many messages queue up behind a failing one.
 const groupsInAll = 3
 
 func groupOf(key string) string {
@@ -218,25 +220,25 @@ func groupOf(key string) string {
 	return fmt.Sprint("group-", n%groupsInAll)
 }
 
-// fifo is what is known of a FIFO queue's order beside claimonce.
+// fifo tracks the order of messages in a FIFO queue, independently of claimonce.
 type fifo struct {
 	s *simulation
 
 	mu   sync.Mutex
-	sent map[string][]order // by group, as the queue got them; each once
-	dead map[order]int      // how many payments there were when it became a dead letter
+	sent map[string][]order // each group's distinct orders, in the sequence that the queue received them
+	dead map[order]int      // number of payments made by the time each order was dead-lettered
 }
 
-// send lets a message through, and notes its place.
+// send forwards a SendMessage request and records the message's position.
 func (f *fifo) send(r *http.Request, body []byte) (*http.Response, error) {
-	f.mu.Lock() // what arrives together gets its place and its note in one order
+	f.mu.Lock() // Concurrent sends must be recorded in the order in which they are enqueued.
 	defer f.mu.Unlock()
 	res, err := f.s.server.Client().Do(r)
 	if err != nil || res.StatusCode != http.StatusOK {
 		return res, err
 	}
 	var in struct {
-		QueueUrl, MessageBody, MessageGroupId string //nolint:revive // as SQS writes them
+		QueueUrl, MessageBody, MessageGroupId string //nolint:revive // The names match the SQS API.
 		MessageAttributes                     map[string]struct{ StringValue string }
 	}
 	if err := json.Unmarshal(body, &in); err != nil {
@@ -256,7 +258,8 @@ func (f *fifo) send(r *http.Request, body []byte) (*http.Response, error) {
 	return res, nil
 }
 
-// noteDeadLetters follows each receive, in which SQS itself may have moved a message and so freed its group.
+// noteDeadLetters records new dead letters. It is called after each receive, because that is when SQS itself may move a
+// message to the dead-letter queue and unblock its group.
 func (f *fifo) noteDeadLetters(all []deadLetter) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -267,12 +270,12 @@ func (f *fifo) noteDeadLetters(all []deadLetter) {
 	}
 }
 
-// verify asks of each effect whether all that was sent before it in its group had taken effect by then, or was out of
-// the way as a dead letter.
+// verify checks that each order took effect only after all earlier orders in its group had either taken effect or been
+// dead-lettered.
 func (f *fifo) verify() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	paid := map[order]int{} // its place in the provider's journal
+	paid := map[order]int{} // index of each order's first payment in the provider's journal
 	for i, r := range slices.Backward(f.s.provider.Payments()) {
 		n, _ := strconv.Atoi(r.Amount.String())
 		paid[order{r.Operation, n, strings.TrimPrefix(r.Reference, r.Operation+" ")}] = i
@@ -288,7 +291,7 @@ func (f *fifo) verify() {
 					f.s.complain(o.key,
 						"took effect before %s, which was sent before it in %s and was no dead letter by then",
 						ahead.key, group)
-					f.s.complain(ahead.key, "was overtaken by %s", o.key) // its history is needed too
+					f.s.complain(ahead.key, "was overtaken by %s", o.key) // Include its history in the report.
 				}
 			}
 		}

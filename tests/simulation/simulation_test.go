@@ -35,7 +35,7 @@ const (
 	chaosDuration = 10 * time.Minute
 )
 
-// transport is where messages come from, with what is known of them beside claimonce.
+// transport is a message broker whose contents the simulation can inspect independently of claimonce.
 type transport interface {
 	source(p *process) (queue.Source, error)
 	send(ctx context.Context, p *process, o order) error
@@ -44,13 +44,13 @@ type transport interface {
 	redrive() error
 }
 
-// planted is a defect that all workers of a simulation have.
+// planted describes a bug that is deliberately injected into every worker of a simulation.
 type planted struct {
 	store  func(*clocked) store.Store
 	source func(queue.Source) queue.Source
 }
 
-// A simulation is one seed: a service, its queue, table and provider, and a chaos run.
+// A simulation is the chaos run for one seed. It comprises a service and its queue, table and payment provider.
 type simulation struct {
 	*history
 
@@ -59,29 +59,29 @@ type simulation struct {
 	row         row
 	planted     planted
 	dice        *dice
-	chance      int // in a hundred that a call meets trouble
+	chance      int // percentage of calls that get an injected fault
 	maxAttempts int
 	receives    int // SQS's maxReceiveCount
 	server      *awstest.Server
 	provider    *fakebank.Provider
 	transport   transport
-	topic       *topic        // it, if it is Kafka
-	fifo        *fifo         // what is known of its order, if it is a FIFO queue
-	records     *dynamo.Store // a way to the table on which nothing goes wrong
+	topic       *topic        // the transport if it is Kafka; otherwise nil
+	fifo        *fifo         // tracks message order on a FIFO queue; otherwise nil
+	records     *dynamo.Store // accesses the table without injected faults
 
-	outageAt, outageFor time.Duration // of the provider, in every second chaos run
+	outageAt, outageFor time.Duration // start and duration of the provider outage, which occurs in half the runs
 
 	chaosActive atomic.Bool
-	all         sync.WaitGroup // whatever must end before the bubble does
+	all         sync.WaitGroup // goroutines that must exit before the synctest bubble ends
 
 	mu      sync.Mutex
-	counted map[string]int             // runs of handlers
-	running map[string]int             // those that go on
-	replies map[string]map[string]bool // ids by operation
+	counted map[string]int             // total handler runs per key
+	running map[string]int             // handlers currently running, per key
+	replies map[string]map[string]bool // IDs of the replies sent, per key
 	started int
 }
 
-// simulate blows one seed through and gives what happened.
+// simulate runs the simulation for one seed and returns its history.
 func simulate(t *testing.T, seed uint64, r row, p planted) (h *history) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -89,7 +89,7 @@ func simulate(t *testing.T, seed uint64, r row, p planted) (h *history) {
 		h = s.history
 		defer func() {
 			s.all.Wait()
-			<-time.After(time.Minute) // The outcome of a handler that outlived its worker is still being written.
+			<-time.After(time.Minute) // Let any handler that outlived its worker finish writing its outcome.
 		}()
 		s.run()
 	})
@@ -111,7 +111,7 @@ func newSimulation(t *testing.T, seed uint64, r row, plant planted) *simulation 
 	s.receives = pick(c, 1, 3, 5, 10, 100, 1000)
 	kind := r.kind
 	if kind == "" {
-		kind = fakebank.IgnoresKeys // nobody asks it
+		kind = fakebank.IgnoresKeys // Arbitrary, because the provider is never called.
 	}
 	var err error
 	s.provider, err = fakebank.Open(fakebank.Config{KeyBehavior: kind, KeyTTL: memory, Hold: onItsWay})
@@ -152,7 +152,7 @@ func (s *simulation) aws(conn aws.HTTPClient) aws.Config {
 	return aws.Config{
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		HTTPClient: conn, BaseEndpoint: aws.String("http://aws.invalid"),
-		Retryer: func() aws.Retryer { // without jitter, so that runs of a seed are more alike
+		Retryer: func() aws.Retryer { // Omit jitter to make runs more reproducible.
 			return retry.NewStandard(func(o *retry.StandardOptions) {
 				o.Backoff = retry.BackoffDelayerFunc(func(attempt int, _ error) (time.Duration, error) {
 					return 20 * time.Millisecond << attempt, nil
@@ -174,22 +174,22 @@ func (s *simulation) run() {
 	s.runChaos(fleet)
 	s.chaosActive.Store(false)
 	s.note("", "", "the chaos run is over")
-	if fleet[0].alive.Err() != nil { // since the chaos run looked last
+	if fleet[0].alive.Err() != nil { // It died after runChaos last checked.
 		fleet[0] = s.start()
 	}
-	fleet[0].setClock(0)          // or each of its lookups may wait for hours
-	for _, p := range fleet[1:] { // one does the rest, for fewer polls
+	fleet[0].setClock(0)          // Otherwise clock skew could delay each lookup by hours.
+	for _, p := range fleet[1:] { // Finish with a single worker to reduce polling.
 		p.stop()
 	}
 	s.rest(all, fleet[0])
 	fleet[0].stop()
-	<-time.After(latest("")) // what is on its way arrives
+	<-time.After(latest("")) // Let in-flight requests arrive.
 	if s.topic != nil {
 		s.topic.broker.Close()
 	}
 }
 
-// runChaos lets something happen to a worker about every minute.
+// runChaos disrupts a random worker about once a minute.
 func (s *simulation) runChaos(fleet []*process) {
 	c := s.dice.about("the storm")
 	for time.Since(s.began) < chaosDuration && !s.failed() {
@@ -216,24 +216,24 @@ func (s *simulation) runChaos(fleet []*process) {
 			s.topic.weather(c)
 		}
 		for i, p := range fleet {
-			if p.alive.Err() != nil { // in a handler
+			if p.alive.Err() != nil { // Replace workers that died on their own, for example in a handler.
 				fleet[i] = s.start()
 			}
 		}
 	}
 }
 
-// history is what happened, for whoever has to understand it.
+// history is the event log of a simulation, used to diagnose failures.
 type history struct {
 	began time.Time
 
 	mu    sync.Mutex
 	lines []line
-	wrong []line // what must not have happened
+	wrong []line // violations of the guarantees
 	tally tally
 }
 
-// tally is what a chaos run was made of.
+// tally counts the messages, handler runs and injected faults in a chaos run.
 type tally struct{ asked, runs, troubles, deaths, pauses, clocks, faults int }
 
 func (t *tally) add(o tally) {
@@ -252,7 +252,7 @@ func (h *history) count(n tally) {
 	h.tally.add(n)
 }
 
-// A line is of an operation, or of no one.
+// A line is one event in the history. Its key is empty if the event is not specific to an operation.
 type line struct {
 	at             time.Duration
 	who, key, text string
@@ -264,7 +264,7 @@ func (h *history) note(who, key, format string, args ...any) {
 	h.lines = append(h.lines, line{time.Since(h.began), who, key, fmt.Sprintf(format, args...)})
 }
 
-// complain notes something that must not have happened.
+// complain records a violation of a guarantee.
 func (h *history) complain(key, format string, args ...any) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -272,14 +272,14 @@ func (h *history) complain(key, format string, args ...any) {
 	h.lines, h.wrong = append(h.lines, l), append(h.wrong, l)
 }
 
-// failed: nothing that happens from now on matters.
+// failed reports whether a violation has been recorded, in which case the run can stop early.
 func (h *history) failed() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return len(h.wrong) > 0
 }
 
-// complaints are all, in a text each.
+// complaints returns a description of each violation.
 func (h *history) complaints() (all []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -303,9 +303,9 @@ func (h *history) of(everything bool) string {
 	return b.String()
 }
 
-// dice decide everything that is left to chance. Each throw depends on the seed, on what it is about, and on how often
-// it was thrown for that: so the third write of a key meets the same fate on every run of a seed, whatever else the
-// scheduler let happen in between.
+// dice is the simulation's source of randomness. Each draw depends only on the seed, a label, and the number of earlier
+// draws with that label. For example, the third write to a key gets the same fault on every run of a seed, regardless
+// of how goroutines are interleaved.
 type dice struct {
 	seed uint64
 
@@ -315,7 +315,7 @@ type dice struct {
 
 func newDice(seed uint64) *dice { return &dice{seed: seed, throws: map[string]uint64{}} }
 
-// about gives the chances of the next thing that happens to what is named.
+// about returns a random number generator for the next event with the given label.
 func (d *dice) about(what string) chances {
 	d.mu.Lock()
 	n := d.throws[what]
@@ -326,7 +326,7 @@ func (d *dice) about(what string) chances {
 	return chances{rand.New(rand.NewPCG(d.seed, h.Sum64()^(n+1)*0x9e3779b97f4a7c15))}
 }
 
-// chances are of one thing, and are used by one goroutine.
+// chances generates the random numbers for one event. It is not safe for concurrent use.
 type chances struct{ *rand.Rand }
 
 func (c chances) one(in int) bool { return c.IntN(in) == 0 }

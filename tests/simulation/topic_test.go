@@ -23,33 +23,33 @@ const (
 	partitions                       = 3
 )
 
-// topic is the transport over Kafka.
+// topic is the Kafka implementation of transport.
 type topic struct {
 	s       *simulation
 	broker  *kfake.Cluster
 	net     kfake.VirtualNetwork
-	read    []*kgo.Record // of the dead letters
-	redrove int           // how many of these were brought back
+	read    []*kgo.Record // records read from the dead-letter topic so far
+	redrove int           // number of dead letters already redriven
 
 	mu      sync.Mutex
 	sent    map[spot]sent
 	commits []commit
 }
 
-// A spot is where a record lies.
+// A spot is the position of a record in the topic.
 type spot struct {
 	partition int32
 	offset    int64
 }
 
-// sent is a record as it was produced, and where it was first: elsewhere if it was brought back.
+// sent is a produced order and its original position, which differs from its current position after a redrive.
 type sent struct {
 	order
 
 	source string
 }
 
-// A commit says that all before it is done.
+// A commit is an offset commit, which marks all earlier records in the partition as done.
 type commit struct {
 	spot
 
@@ -72,7 +72,7 @@ func newTopic(s *simulation) (*topic, error) {
 func (q *topic) committed(r kmsg.Request) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for _, t := range r.(*kmsg.OffsetCommitRequest).Topics { //nolint:forcetypeassert // by its key
+	for _, t := range r.(*kmsg.OffsetCommitRequest).Topics { //nolint:forcetypeassert // only commits are observed
 		for _, p := range t.Partitions {
 			q.commits = append(q.commits, commit{spot{p.Partition, p.Offset}, time.Now()})
 		}
@@ -84,7 +84,7 @@ func (q *topic) options(p *process) []kgo.Opt {
 	return []kgo.Opt{
 		kgo.Dialer(wire{p, q.net.DialContext}.dial), kgo.DisableClientMetrics(),
 		kgo.ClientID(p.name), kgo.MetadataMinAge(100 * time.Millisecond),
-		kgo.FetchMaxWait(10 * time.Second), // for fewer calls
+		kgo.FetchMaxWait(10 * time.Second), // reduces the number of fetch calls
 	}
 }
 
@@ -109,7 +109,7 @@ func (q *topic) send(ctx context.Context, _ *process, o order) error {
 		Headers: []kgo.RecordHeader{{Key: queue.DefaultKeyAttribute, Value: []byte(o.key)}},
 	})
 	if err == nil && q.s.chaosActive.Load() && c.one(8) {
-		return errReset // it is there, and its producer does not know
+		return errReset // The record was written, but the producer sees an error.
 	}
 	return err
 }
@@ -153,7 +153,7 @@ func (q *topic) left() (n int) {
 	return n
 }
 
-// dead reads what has come to the dead letters.
+// dead returns all records in the dead-letter topic.
 func (q *topic) dead() []*kgo.Record {
 	end := int(q.broker.PartitionInfo(deadTopic, 0).HighWatermark)
 	if len(q.read) == end {
@@ -202,7 +202,7 @@ func (q *topic) redrive() error {
 	return nil
 }
 
-// verify asks of each commit whether all before it was done by then.
+// verify checks that no offset was committed past a record before that record took effect or was dead-lettered.
 func (q *topic) verify() {
 	dead := q.dead()
 	q.mu.Lock()
@@ -228,7 +228,7 @@ func (q *topic) verify() {
 	}
 }
 
-// weather makes the broker respond with errors for a while.
+// weather makes the broker briefly fail a random type of request with a random error.
 func (q *topic) weather(c chances) {
 	keys := []kmsg.Key{
 		kmsg.Fetch, kmsg.OffsetCommit, kmsg.OffsetFetch, kmsg.JoinGroup, kmsg.SyncGroup,
@@ -248,8 +248,8 @@ func (q *topic) weather(c chances) {
 	})
 }
 
-// bury tells kfake who is dead: it never forgets a member that died after it had joined and before it asked for its
-// part, as Kafka does when its session ends.
+// bury removes dead members from the consumer group. Kafka does this when a session times out, but kfake never removes
+// a member that died between joining the group and requesting its assignment.
 func (q *topic) bury(alive func(name string) bool) error {
 	g := q.broker.GroupInfo(group)
 	if g == nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// gone is told of each message that leaves the queue permanently: what it asks for was done, or it is a dead letter.
+// gone is called for each message deleted from the queue. It checks that the order took effect or was dead-lettered.
 func (s *simulation) gone(o order) {
 	done := slices.ContainsFunc(s.payments(o.key), func(p payment) bool { return p.amount == o.amount })
 	if !done && !slices.ContainsFunc(s.transport.deadLetters(), func(l deadLetter) bool { return l.order == o }) {
@@ -21,19 +21,19 @@ func (s *simulation) gone(o order) {
 	}
 }
 
-// paid is told of each response of the provider, so that a second effect is seen where it happens.
+// paid is called after each provider response, so that a duplicate effect is reported as soon as it happens.
 func (s *simulation) paid(key string) {
 	if all := s.payments(key); s.row.once && len(all) > 1 {
 		s.complain(key, "took effect more than once: %v", all)
 	}
 }
 
-// rest waits until nothing moves any more, has an operator bring the dead letters back, asks for everything once more,
-// and judges.
+// rest verifies the outcome of a chaos run. It waits for the system to become idle, redrives the dead letters, and then
+// resends every request, checking the results after each phase.
 func (s *simulation) rest(all []demand, last *process) {
 	if s.topic != nil {
 		s.all.Go(func() {
-			<-time.After(time.Minute) // for those who are told to stop
+			<-time.After(time.Minute) // Give the stopped workers time to shut down.
 			if err := s.topic.bury(func(name string) bool { return name == last.name }); err != nil {
 				s.t.Error(err)
 			}
@@ -45,8 +45,9 @@ func (s *simulation) rest(all []demand, last *process) {
 		return
 	}
 	s.redrive(all)
-	// With few receives, the failures that are left of an operation's script can use up a redrive's deliveries too.
-	// And if the deliveries ran out before the attempts, the first redrive gets only the attempts that were left.
+	// One redrive may not be enough. With a low maxReceiveCount, an operation's remaining scripted failures can use up
+	// the redriven message's deliveries too. Also, if the deliveries ran out before the attempts did, the first redrive
+	// gets only the remaining attempts.
 	ranOut := func(d demand) bool {
 		return s.ranOutOfDeliveries(d.key) && s.record(d.key).State == store.StateRetryable
 	}
@@ -65,8 +66,8 @@ func (s *simulation) redrive(all []demand) {
 	s.await("after a redrive", all)
 }
 
-// maxRest is how long it may take: an operation can be unknown, asked about and run again until it has no attempts
-// left.
+// maxRest is how long the system may take to become idle. It is generous because an operation can repeatedly have an
+// unknown outcome, be looked up, and run again until it is out of attempts.
 const maxRest = 12 * time.Hour
 
 func (s *simulation) await(when string, all []demand) {
@@ -78,7 +79,7 @@ func (s *simulation) await(when string, all []demand) {
 		<-time.After(time.Minute + time.Since(began)/8)
 		if s.transport.left() > 0 || slices.ContainsFunc(all, s.moves) {
 			quiet = 0
-		} else if quiet++; quiet == 2 { // what was on its way has arrived
+		} else if quiet++; quiet == 2 { // Any in-flight requests have arrived by now.
 			s.note("", "", "everything rests %s, after %v", when, time.Since(began))
 			return
 		}
@@ -91,7 +92,7 @@ func (s *simulation) await(when string, all []demand) {
 	}
 }
 
-// moves: something is still going to happen to the operation by itself.
+// moves reports whether the operation is still expected to make progress without an operator.
 func (s *simulation) moves(d demand) bool {
 	if s.isRunning(d.key) {
 		return true
@@ -102,21 +103,23 @@ func (s *simulation) moves(d demand) bool {
 	case store.StateCompleted:
 		return rec.HasUnsentMessages()
 	case store.StateUnknown:
-		// A decline in doubt waits for an operator, so no reconciler asks about it.
+		// An ambiguous decline needs an operator, so the reconciler does not look it up.
 		return s.row.hasLookups() && rec.Reconcile.Attempts < 30 && rec.Attention.Reasons&store.AttentionDeclined == 0
 	default:
 		return false
 	}
 }
 
-// stranded reports whether the last run died on its message's last delivery, or with a copy of a dead letter. The
-// record goes on when an operator redrives the message. A reconciler finds it too, but its scan can take a day.
+// stranded reports whether the record was left in progress with no message to resume it. This happens if the worker
+// died during the message's last delivery, or while handling a duplicate of a dead-lettered message. The operation
+// resumes when an operator redrives the message. A reconciler would find it too, but its scan can take a day.
 func (s *simulation) stranded(rec store.Record) bool {
 	waitsForRedrive := s.ranOutOfDeliveries(rec.Key.ID) || !s.row.hasLookups() && s.hasDeadLetter(rec.Key.ID)
 	return waitsForRedrive && time.Since(rec.Lease.LockedUntil) > 10*time.Minute && s.transport.left() == 0
 }
 
-// ranOutOfDeliveries reports whether the key has a dead letter, on a queue whose few receives the faults can use up.
+// ranOutOfDeliveries reports whether the key has a dead letter and maxReceiveCount is low enough for the injected
+// faults to have exhausted it.
 func (s *simulation) ranOutOfDeliveries(key string) bool {
 	return s.topic == nil && s.receives <= 10 && s.hasDeadLetter(key)
 }
@@ -133,7 +136,8 @@ func (s *simulation) record(key string) store.Record {
 	return rec
 }
 
-// check compares every operation's record with what really happened. last: nothing is to come any more.
+// check compares every operation's record with what actually happened. last is true for the final check, after all
+// redrives.
 func (s *simulation) check(all []demand, last bool) {
 	if s.topic != nil {
 		s.topic.verify()
@@ -164,22 +168,22 @@ func (s *simulation) check(all []demand, last bool) {
 		case store.StateFailed:
 			bad(len(paid) > 0, "failed after an effect")
 		case store.StateUnknown, store.StateRetryable:
-			// If the queue's deliveries ran out first, the record is listed once it has waited too long for a retry.
+			// If the message ran out of deliveries first, the record needs attention only once its retry is overdue.
 			listedLater := rec.State == store.StateRetryable && !rec.Attention.At.IsZero() &&
 				s.ranOutOfDeliveries(d.key)
 			bad(!listed[d.key] && (last || !listedLater), "open, and on nobody's list")
-			// An operator decides.
+			// Once the downstream key has expired, only an operator can resolve the outcome.
 			forgotten := s.row.kind == fakebank.ForgetsKeys && rec.ReasonCode == store.ReasonKeyExpired
 			bad(last && s.row.ends() && !d.declines() && !forgotten, "never finished")
 		case store.StateInProgress:
 			bad(last || !s.stranded(rec), "lost")
-		default: // Its deliveries ran out before any worker could claim it.
+		default: // A record may be absent only if the message ran out of deliveries before it was claimed.
 			bad(last || len(paid) > 0 || !s.ranOutOfDeliveries(d.key), "lost")
 		}
 	}
 }
 
-// listed are the operations on the attention list.
+// listed returns the keys of the operations that need attention.
 func (s *simulation) listed() map[string]bool {
 	all := map[string]bool{}
 	for page := ""; ; {
@@ -213,8 +217,8 @@ func (s *simulation) repliesOf(key string) map[string]bool {
 	return s.replies[key]
 }
 
-// again sends each request once more, and another one under its key: the first is replayed from the record, the second
-// rejected.
+// again resends each request, followed by a different request with the same key. The duplicate must be replayed from
+// the record, and the different request must be rejected.
 func (s *simulation) again(all []demand) {
 	producer := s.process("producer")
 	type before struct {
@@ -233,7 +237,7 @@ func (s *simulation) again(all []demand) {
 	for _, d := range all {
 		o := d.order
 		if paid := s.payments(d.key); len(paid) > 0 {
-			o.amount = paid[0].amount // the rival may have been first
+			o.amount = paid[0].amount // A conflicting request with the same key may have won.
 		}
 		third := o
 		third.amount += 5000

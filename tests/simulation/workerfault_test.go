@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 )
 
-// A workerFault hits one process, while the others reach the same provider and the same store.
+// A workerFault affects a single process, while the others can still reach the provider and the store.
 type workerFault string
 
 const (
@@ -28,7 +28,7 @@ func pickFault(c chances) workerFault {
 func (f workerFault) hitsStore() bool    { return f == noStore || f == wrongCredentials }
 func (f workerFault) hitsProvider() bool { return f == noProvider || f == wrongAPIKey }
 
-// breakSomeWorker now and then gives one worker of a chaos run a fault, which may last for the rest of the run.
+// breakSomeWorker occasionally injects a fault into one worker. The fault may last for the rest of the chaos run.
 func (s *simulation) breakSomeWorker(fleet []*process) {
 	c := s.dice.about("the faults of single workers")
 	if !c.one(4) {
@@ -49,7 +49,7 @@ func (p *process) has(f workerFault) bool {
 	return p.fault == f && p.chaosActive.Load() && time.Now().Before(p.faultEnds)
 }
 
-// faulty lets a call meet the fault of its process, and then the troubles that all processes have.
+// faulty applies the process's own fault to a call, followed by the random network faults that affect all processes.
 func (l link) faulty(ctx context.Context, r *http.Request, body []byte) (*http.Response, error) {
 	target := r.Header.Get("X-Amz-Target")
 	toProvider, toStore := target == "", strings.HasPrefix(target, "DynamoDB")
