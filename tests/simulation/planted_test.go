@@ -37,45 +37,45 @@ func TestChaosFindsWhatIsWrong(t *testing.T) {
 		plant planted
 		want  string
 	}{
-		"a store without conditions": {
+		"a store that ignores preconditions": {
 			row: "AtMostOnce, plain", want: "took effect more than once",
 			plant: planted{store: func(s *clocked) store.Store { return unconditional{s} }},
 		},
-		"a consumer that acks what it has only received": {
-			row: "SameKey, honors", want: "was removed, though",
+		"a consumer that acks SQS messages on receipt": {
+			row: "SameKey, honors", want: "was deleted without taking effect",
 			//nolint:forcetypeassert // as the row says
 			plant: planted{source: func(s queue.Source) queue.Source { return hasty{s.(*sqs.Source)} }},
 		},
-		"the same over Kafka": {
-			row: "SameKey, honors, over Kafka", want: "the position passed",
+		"a consumer that acks Kafka messages on receipt": {
+			row: "SameKey, honors, over Kafka", want: "the committed offset passed",
 			//nolint:forcetypeassert // as the row says
 			plant: planted{source: func(s queue.Source) queue.Source { return hastier{s.(*kafka.Source)} }},
 		},
-		"a consumer that knows of no groups": {
+		"a consumer that ignores FIFO groups": {
 			row: "SameKey, honors, over a FIFO queue", want: "was sent before it in group",
 			//nolint:forcetypeassert // as the row says
 			plant: planted{source: func(s queue.Source) queue.Source { return groupless{s.(*sqs.Source)} }},
 		},
 		"a store that mixes up results": {
-			row: "SameKey, honors", want: "completed with a result that is not its effect's",
+			row: "SameKey, honors", want: "completed with a result that matches none of its payments",
 			plant: planted{store: func(s *clocked) store.Store { return mixing{s} }},
 		},
-		"a store that takes one request for another": {
-			row: "SameKey, honors", want: "was removed, though",
+		"a store that hides key reuse": {
+			row: "SameKey, honors", want: "was deleted without taking effect",
 			plant: planted{store: func(s *clocked) store.Store { return agreeable{s} }},
 		},
 		"a store that forgets completed steps": {
 			row: "Lookup, plain, payout", want: "reserved more than once",
 			plant: planted{store: func(s *clocked) store.Store { return forgetful{s} }},
 		},
-		"a store that takes an unknown outcome for a decline": {
+		"a store that records an unknown outcome as a decline": {
 			row: "Lookup, plain, payout, over Kafka", want: "released a hold without a decline",
 			plant: planted{store: func(s *clocked) store.Store { return hopeless{s} }},
 		},
-		"at least once taken for once": {
+		"expecting a single effect from AtLeastOnce": {
 			row: "AtLeastOnce, plain", want: "took effect more than once", bend: func(r *row) { r.once = true },
 		},
-		"pauses longer than the maximum latency, and a provider that only looks up": {
+		"pauses beyond the maximum latency with a lookup-only provider": {
 			row: "Lookup, plain", want: "took effect more than once",
 			bend: func(r *row) { r.pause = anyPause }, first: 5,
 		},
@@ -97,7 +97,7 @@ func TestChaosFindsWhatIsWrong(t *testing.T) {
 					}
 				}
 			}
-			t.Errorf("%d chaos runs did not find that something %s", most, c.want)
+			t.Errorf("none of %d chaos runs reported the expected violation: %s", most, c.want)
 		})
 	}
 }

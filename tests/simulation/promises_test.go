@@ -64,7 +64,7 @@ func (m *mix) checkF1HealthyScopeGetsItsShare(end time.Time) {
 	if !promised || deadline.After(end) {
 		m.await(end, paid)
 	} else if !m.await(deadline, paid) {
-		m.fatalf("F1: healthy payouts still wait after %v, which is the time for %d turns", limit, turns)
+		m.fatalf("F1: healthy payouts are still unpaid after %v, enough time to start %d messages", limit, turns)
 	}
 }
 
@@ -119,10 +119,10 @@ func (m *mix) timeForTurns(n int) time.Duration {
 // counts as a crash. Any other error uses an attempt, unless the attempt was interrupted by a shutdown.
 func (m *mix) checkF2AttemptsAreCountedLocked(o *mixPayout, attempt int) {
 	if most := 1 + o.failures + o.cutOff; attempt > most {
-		m.complainLocked("F2: %s is in attempt %d, want at most %d", o.Key, attempt, most)
+		m.complainLocked("F2: %s is on attempt %d, want at most %d", o.Key, attempt, most)
 	}
 	if counted := o.failures - o.interrupted; attempt <= counted {
-		m.complainLocked("F2: %s is in attempt %d after %d errors that count", o.Key, attempt, counted)
+		m.complainLocked("F2: %s is only on attempt %d after %d errors that each use one", o.Key, attempt, counted)
 	}
 }
 
@@ -146,7 +146,7 @@ func (m *mix) checkF2ReceivesAreFewLocked(o *mixPayout, receives int) {
 		most += min(o.offloaded, m.receives/4) + maxHoldTimesIn(age) // Offloading may use a quarter of the receives.
 	}
 	if receives > most {
-		m.complainLocked("F2: %s has %d receives after %v, want at most %d", o.Key, receives, age, most)
+		m.complainLocked("F2: %s was received %d times in %v, want at most %d", o.Key, receives, age, most)
 	}
 }
 
@@ -178,7 +178,7 @@ func (b *budget) earn(workers int) {
 // Retry-After interval, or per 15 s if that is shorter.
 func (m *mix) checkF3CallsAreFewLocked(p *member, o *mixPayout, isUnavailable bool) {
 	if early := time.Until(o.notBefore); early > 0 {
-		m.complainLocked("F3: %s is tried %v before its Retry-After is over", o.Key, early)
+		m.complainLocked("F3: %s was retried %v before its Retry-After elapsed", o.Key, early)
 	}
 	if !isUnavailable {
 		return
@@ -186,10 +186,10 @@ func (m *mix) checkF3CallsAreFewLocked(p *member, o *mixPayout, isUnavailable bo
 	c := o.scope
 	b := m.budgetLocked(p, c)
 	if !b.usual.take() {
-		m.complainLocked("F3: %s has more failed calls than a burst of %d and ten a second", c.name, m.firstBurst())
+		m.complainLocked("F3: %s made more failed calls than a burst of %d plus ten per second", c.name, m.firstBurst())
 	}
 	if m.troubled && c.kind == down && c.retryAfter > 0 && !b.slowed.take() {
-		m.complainLocked("F3: a Retry-After of %v does not slow %s down", c.retryAfter, c.name)
+		m.complainLocked("F3: a Retry-After of %v did not slow %s down", c.retryAfter, c.name)
 	}
 }
 
@@ -217,7 +217,7 @@ func (m *mix) checkF4WorkResumes() {
 				limit += m.awayLocked(c) + backlog
 			}
 			if took := c.resumedAt.Sub(ended); took > limit {
-				m.complainLocked("F4: %s resumes after %v, want at most %v: %+v", c.name, took, limit, c.trouble)
+				m.complainLocked("F4: %s resumed after %v, want at most %v: %+v", c.name, took, limit, c.trouble)
 			}
 		}
 	})
@@ -233,7 +233,7 @@ func (m *mix) checkF4AllIsPaid(when string, extra time.Duration) {
 		before := limit
 		m.locked(func() { limit = work + m.longestExcuseLocked() })
 		if limit <= before {
-			m.fatalf("F4: %s, payouts still wait after %v", when, before)
+			m.fatalf("F4: %s, payouts are still unpaid after %v", when, before)
 		}
 	}
 }
@@ -340,10 +340,10 @@ func (m *mix) checkF5LongOutagesAreListed() {
 		listed := m.record(o).Attention.Reasons&store.AttentionUnavailable != 0
 		age := time.Since(o.firstUnavailable)
 		if listed && age < listedAfter {
-			m.complainLocked("F5: %s is listed %v after its first unavailable error", o.Key, age)
+			m.complainLocked("F5: %s was flagged for attention only %v after its first unavailable error", o.Key, age)
 		}
 		if outage := o.lastUnavailable.Sub(o.firstUnavailable); !listed && outage > listedAfter+time.Minute {
-			m.complainLocked("F5: %s is not listed, although it was unavailable for %v", o.Key, outage)
+			m.complainLocked("F5: %s was not flagged for attention after being unavailable for %v", o.Key, outage)
 		}
 	}
 }
@@ -368,7 +368,7 @@ func (m *mix) checkF6HealthyWorkerHoldsLittleLocked(p *member) {
 	const batch = 10
 	soon := math.Min(float64(startsSoon)/float64(m.work), 3)
 	if most := m.workers + int(soon*float64(m.workers)) + batch; len(lanes) > most {
-		m.complainLocked("F6: a healthy worker holds %d messages that could start, want at most %d", len(lanes), most)
+		m.complainLocked("F6: a healthy worker holds %d runnable messages, want at most %d", len(lanes), most)
 	}
 }
 
@@ -390,7 +390,7 @@ func (m *mix) checkF7HealthyWorkersTakeOver() {
 		return unpaid == 0 || time.Since(began) >= m.lasts && m.overdueLocked(p) <= unlucky
 	})
 	if !tookOver {
-		m.fatalf("F7: beside a healthy worker, more than %d payouts still wait after %v", unlucky, limit)
+		m.fatalf("F7: despite a healthy worker, more than %d payouts are still unpaid after %v", unlucky, limit)
 	}
 }
 
@@ -406,7 +406,7 @@ func (m *mix) checkF7HoldTimesEndLocked(p *member) {
 			o.excusedAt = time.Now()
 		}
 		if held := min(time.Since(o.receivedAt), time.Since(o.excusedAt)); held > limit {
-			m.complainLocked("F7: the unhealthy worker holds %s for %v on receive %d", o.Key, held,
+			m.complainLocked("F7: the unhealthy worker held %s for %v on receive %d", o.Key, held,
 				message.ReceiveCount)
 		}
 	}
@@ -455,7 +455,7 @@ func (m *mix) checkF9UnknownOutcomesAreFewLocked(p *member) {
 	lasted := time.Since(p.firstUnknown)
 	pauses := min(int(lasted/time.Second), whilePausesGrow+int(lasted/maxPause))
 	if most := slowdownAfter + m.workers + pauses; p.unknown > most {
-		m.complainLocked("F9: a process leaves %d outcomes unknown in %v, want at most %d", p.unknown, lasted, most)
+		m.complainLocked("F9: a process left %d outcomes unknown in %v, want at most %d", p.unknown, lasted, most)
 	}
 }
 
@@ -463,7 +463,7 @@ func (m *mix) checkF9UnknownOutcomesAreFewLocked(p *member) {
 // handler may add one payout beyond the limit.
 func (m *mix) checkMaxPartialLocked(p *member) {
 	if n := len(p.partial); m.maxPartial > 0 && n >= m.maxPartial+m.workers {
-		m.complainLocked("a process begins a payout while it holds %d partially completed ones", n)
+		m.complainLocked("a process started a payout while holding %d partially completed ones", n)
 	}
 }
 
@@ -476,7 +476,7 @@ func (m *mix) checkOrderLocked(o *mixPayout) {
 	line := m.groups[o.Group]
 	for _, ahead := range line[:slices.Index(line, o)] {
 		if !m.retryTopic || ahead.cutOff+ahead.failures == 0 {
-			m.complainLocked("%s overtakes %s", o.Key, ahead.Key)
+			m.complainLocked("%s overtook %s", o.Key, ahead.Key)
 		}
 	}
 }

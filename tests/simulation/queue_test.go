@@ -186,7 +186,7 @@ func (q *sqsQueue) again(handle string, after time.Duration) {
 	if err == nil { // An error means that the message was already deleted or redelivered.
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		q.s.note("queue", q.handed[handle].Attributes[queue.DefaultKeyAttribute], "delivers the message again")
+		q.s.note("queue", q.handed[handle].Attributes[queue.DefaultKeyAttribute], "redelivers the message")
 	}
 }
 
@@ -289,7 +289,7 @@ func (f *fifo) verify() {
 				inTime := done && first < at || dead && out <= at
 				if ok && !inTime {
 					f.s.complain(o.key,
-						"took effect before %s, which was sent before it in %s and was no dead letter by then",
+						"took effect before %s, which was sent before it in %s and had not been dead-lettered",
 						ahead.key, group)
 					f.s.complain(ahead.key, "was overtaken by %s", o.key) // Include its history in the report.
 				}

@@ -164,7 +164,7 @@ func (s *simulation) aws(conn aws.HTTPClient) aws.Config {
 
 func (s *simulation) run() {
 	all := demands(s.dice, s.row, chaosDuration)
-	s.note("", "", "a queue allows %d receives, and a worker %d attempts", s.receives, s.maxAttempts)
+	s.note("", "", "maxReceiveCount is %d and MaxAttempts is %d", s.receives, s.maxAttempts)
 	s.chaosActive.Store(true)
 	s.produce(s.process("producer"), all)
 	var fleet []*process
@@ -204,7 +204,7 @@ func (s *simulation) runChaos(fleet []*process) {
 			p.die("at random")
 			fleet[i] = s.start()
 		case 2:
-			s.note(p.name, "", "is told to stop")
+			s.note(p.name, "", "begins shutting down")
 			p.stop()
 			fleet[i] = s.start()
 		case 3:

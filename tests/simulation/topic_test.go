@@ -222,8 +222,8 @@ func (q *topic) verify() {
 			return sourceOf(r) == o.source && !r.Timestamp.After(when)
 		}) {
 			q.s.complain(o.key,
-				"the position passed a message that asks for %d, "+
-					"though that neither took effect nor is it a dead letter", o.amount)
+				"the committed offset passed a message with amount %d "+
+					"that had neither taken effect nor been dead-lettered", o.amount)
 		}
 	}
 }

@@ -17,7 +17,7 @@ func (s *simulation) gone(o order) {
 	done := slices.ContainsFunc(s.payments(o.key), func(p payment) bool { return p.amount == o.amount })
 	if !done && !slices.ContainsFunc(s.transport.deadLetters(), func(l deadLetter) bool { return l.order == o }) {
 		s.complain(o.key,
-			"a message that asks for %d was removed, though that neither took effect nor is it a dead letter", o.amount)
+			"a message with amount %d was deleted without taking effect or being dead-lettered", o.amount)
 	}
 }
 
@@ -59,7 +59,7 @@ func (s *simulation) rest(all []demand, last *process) {
 }
 
 func (s *simulation) redrive(all []demand) {
-	s.note("operator", "", "brings %d dead letters back", len(s.transport.deadLetters()))
+	s.note("operator", "", "redrives %d dead letters", len(s.transport.deadLetters()))
 	if err := s.transport.redrive(); err != nil {
 		s.t.Fatal(err)
 	}
@@ -80,11 +80,11 @@ func (s *simulation) await(when string, all []demand) {
 		if s.transport.left() > 0 || slices.ContainsFunc(all, s.moves) {
 			quiet = 0
 		} else if quiet++; quiet == 2 { // Any in-flight requests have arrived by now.
-			s.note("", "", "everything rests %s, after %v", when, time.Since(began))
+			s.note("", "", "the system is idle %s (took %v)", when, time.Since(began))
 			return
 		}
 	}
-	s.complain("", "no rest %s: %d messages are left", when, s.transport.left())
+	s.complain("", "the system did not become idle %s: %d messages remain", when, s.transport.left())
 	for _, d := range all {
 		if s.moves(d) {
 			s.complain(d.key, "is still %v", s.record(d.key).State)
@@ -150,28 +150,28 @@ func (s *simulation) check(all []demand, last bool) {
 		rec, paid := s.record(d.key), s.payments(d.key)
 		bad := func(wrong bool, what string) {
 			if wrong {
-				s.complain(d.key, "%s: its record is %v (%s), it was paid %d times, %v",
+				s.complain(d.key, "%s: its record is %v (%s) and it was paid %d times: %v",
 					what, rec.State, rec.Reason, len(paid), paid)
 			}
 		}
 		bad(s.row.once && len(paid) > 1, "took effect more than once")
 		bad(len(paid) > 1 && slices.ContainsFunc(paid, func(p payment) bool { return p.amount != paid[0].amount }),
-			"two requests took effect under one key")
+			"two different requests took effect with the same key")
 		if s.row.payout {
 			s.checkPayout(d, rec)
 		}
 		switch rec.State {
 		case store.StateCompleted:
 			bad(!slices.ContainsFunc(paid, func(p payment) bool { return p.id == s.result(rec).ID }),
-				"completed with a result that is not its effect's: "+s.result(rec).ID)
-			bad(!s.row.call && len(s.repliesOf(d.key)) != 1, "completed, and did not send its one reply")
+				"completed with a result that matches none of its payments: "+s.result(rec).ID)
+			bad(!s.row.call && len(s.repliesOf(d.key)) != 1, "completed without sending exactly one reply")
 		case store.StateFailed:
-			bad(len(paid) > 0, "failed after an effect")
+			bad(len(paid) > 0, "marked as failed despite taking effect")
 		case store.StateUnknown, store.StateRetryable:
 			// If the message ran out of deliveries first, the record needs attention only once its retry is overdue.
 			listedLater := rec.State == store.StateRetryable && !rec.Attention.At.IsZero() &&
 				s.ranOutOfDeliveries(d.key)
-			bad(!listed[d.key] && (last || !listedLater), "open, and on nobody's list")
+			bad(!listed[d.key] && (last || !listedLater), "unresolved but not listed as needing attention")
 			// Once the downstream key has expired, only an operator can resolve the outcome.
 			forgotten := s.row.kind == fakebank.ForgetsKeys && rec.ReasonCode == store.ReasonKeyExpired
 			bad(last && s.row.ends() && !d.declines() && !forgotten, "never finished")
@@ -257,7 +257,7 @@ func (s *simulation) again(all []demand) {
 			s.complain(d.key, "ran again for a duplicate although it was completed")
 		}
 		if rejected(third) == w.rejected {
-			s.complain(d.key, "another request under its key was not rejected")
+			s.complain(d.key, "a different request with the same key was not rejected")
 		}
 	}
 }
