@@ -43,17 +43,17 @@ func TestChaosFindsWhatIsWrong(t *testing.T) {
 		},
 		"a consumer that acks SQS messages on receipt": {
 			row: "SameKey, honors", want: "was deleted without taking effect",
-			//nolint:forcetypeassert // as the row says
+			//nolint:forcetypeassert // The row determines the type of the source.
 			plant: planted{source: func(s queue.Source) queue.Source { return hasty{s.(*sqs.Source)} }},
 		},
 		"a consumer that acks Kafka messages on receipt": {
 			row: "SameKey, honors, over Kafka", want: "the committed offset passed",
-			//nolint:forcetypeassert // as the row says
+			//nolint:forcetypeassert // The row determines the type of the source.
 			plant: planted{source: func(s queue.Source) queue.Source { return hastier{s.(*kafka.Source)} }},
 		},
 		"a consumer that ignores FIFO groups": {
 			row: "SameKey, honors, over a FIFO queue", want: "was sent before it in group",
-			//nolint:forcetypeassert // as the row says
+			//nolint:forcetypeassert // The row determines the type of the source.
 			plant: planted{source: func(s queue.Source) queue.Source { return groupless{s.(*sqs.Source)} }},
 		},
 		"a store that mixes up results": {

@@ -289,7 +289,7 @@ func (h *history) complaints() (all []string) {
 	return all
 }
 
-// of tells what concerns the operations of which something is wrong, or everything.
+// of formats the history. Unless everything is true, it omits the events of operations not involved in a violation.
 func (h *history) of(everything bool) string {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -16,7 +16,8 @@ func bogusCredentials() aws.CredentialsProvider {
 
 var errAcceptsAnyCredentials = &skipError{"a server that is not AWS may take any credentials"}
 
-// checkDynamoBadCredentials: DynamoDB rejects unknown credentials with a code that the store explains.
+// checkDynamoBadCredentials verifies that DynamoDB rejects unknown credentials with an error code that the store
+// recognizes.
 func checkDynamoBadCredentials(ctx context.Context, w *awsEnv) error {
 	if !w.aws {
 		return errAcceptsAnyCredentials
@@ -29,7 +30,7 @@ func checkDynamoBadCredentials(ctx context.Context, w *awsEnv) error {
 		"UnrecognizedClientException", "InvalidSignatureException")
 }
 
-// checkSQSBadCredentials: SQS rejects unknown credentials with a code that the adapter explains.
+// checkSQSBadCredentials verifies that SQS rejects unknown credentials with an error code that the adapter recognizes.
 func checkSQSBadCredentials(ctx context.Context, w *awsEnv) error {
 	if !w.aws {
 		return errAcceptsAnyCredentials

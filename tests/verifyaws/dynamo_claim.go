@@ -14,13 +14,13 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// These checks verify, on a live server, the DynamoDB behavior that claimonce's claims rely on. A claim is a
-// conditional put. Each write stores a new revision, by which a writer recognizes its own item after a lost response.
+// These checks run against a live server to verify the DynamoDB behavior that claims rely on. A claim is a conditional
+// put. Each write stores a new revision, which lets a writer recognize its own item after a lost response.
 
 const absentCondition = "attribute_not_exists(id)"
 
-// checkOneClaimWins: of writers that race for one absent id exactly one wins,
-// and every other is rejected by the condition.
+// checkOneClaimWins verifies that when several writers race to create the same item, exactly one succeeds and the rest
+// fail the condition.
 func checkOneClaimWins(ctx context.Context, w *awsEnv) error {
 	const writers = 16
 	for range 3 {
@@ -53,8 +53,8 @@ func checkOneClaimWins(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkFailedConditionWritesNothing: a lost conditional write is a ConditionalCheckFailedException and leaves the
-// item as it was.
+// checkFailedConditionWritesNothing verifies that a write whose condition is false returns
+// ConditionalCheckFailedException and leaves the item unchanged.
 func checkFailedConditionWritesNothing(ctx context.Context, w *awsEnv) error {
 	id := w.uniqueName()
 	if err := w.putItem(ctx, dynamoItem{"id": stringAttr(id), "revision": stringAttr("first")}); err != nil {
@@ -72,7 +72,7 @@ func checkFailedConditionWritesNothing(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// checkFailedConditionReturnsItem: with ALL_OLD the rejection holds the whole conflicting item.
+// checkFailedConditionReturnsItem verifies that with ALL_OLD, a failed condition returns the entire conflicting item.
 func checkFailedConditionReturnsItem(ctx context.Context, w *awsEnv) error {
 	id := w.uniqueName()
 	stored := dynamoItem{
@@ -96,7 +96,7 @@ func checkFailedConditionReturnsItem(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkFailedConditionOnMissingItem: a rejection because nothing is there brings no item.
+// checkFailedConditionOnMissingItem verifies that a failed condition returns no item if none is stored.
 func checkFailedConditionOnMissingItem(ctx context.Context, w *awsEnv) error {
 	it, err := wantConditionFailed("a write on a revision of an absent id",
 		w.putItemIf(ctx, dynamoItem{"id": stringAttr(w.uniqueName())}, "revision = :r",
@@ -107,7 +107,7 @@ func checkFailedConditionOnMissingItem(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// checkConsistentRead: a consistent read sees the write that was confirmed before it.
+// checkConsistentRead verifies that a consistent read returns the latest acknowledged write.
 func checkConsistentRead(ctx context.Context, w *awsEnv) error {
 	id := w.uniqueName()
 	for i := range 20 {
@@ -126,7 +126,7 @@ func checkConsistentRead(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkGetMissingItem: a read of an id that is not there is no error and has no item.
+// checkGetMissingItem verifies that reading a nonexistent ID returns no item and no error.
 func checkGetMissingItem(ctx context.Context, w *awsEnv) error {
 	it, err := w.getItem(ctx, w.uniqueName())
 	if err == nil && len(it) > 0 {
@@ -135,7 +135,7 @@ func checkGetMissingItem(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// checkMissingAttributeComparesFalse: a comparison with an attribute that the item lacks is false, except with <>.
+// checkMissingAttributeComparesFalse verifies that every comparison other than <> is false if the attribute is missing.
 func checkMissingAttributeComparesFalse(ctx context.Context, w *awsEnv) error {
 	id := w.uniqueName()
 	if err := w.putItem(ctx, dynamoItem{"id": stringAttr(id)}); err != nil {
@@ -152,7 +152,7 @@ func checkMissingAttributeComparesFalse(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkNumericOrder: numbers are compared by value: as text, 9 would be more than 10.
+// checkNumericOrder verifies that numbers are compared by value. As strings, 9 would sort after 10.
 func checkNumericOrder(ctx context.Context, w *awsEnv) error {
 	id := w.uniqueName()
 	it := dynamoItem{"id": stringAttr(id), "expires_at": numberAttr("9")}
@@ -168,7 +168,8 @@ func checkNumericOrder(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// checkClaimCondition: a claim's exact condition is valid as written, and accepts only absent and expired ids.
+// checkClaimCondition verifies that the condition expression for a claim is valid, and matches only missing and expired
+// items.
 func checkClaimCondition(ctx context.Context, w *awsEnv) error {
 	const now = 1_700_000_000
 	for _, c := range []struct {
@@ -219,7 +220,7 @@ func checkClaimCondition(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkPutReplaces: a put leaves nothing of the item that was there.
+// checkPutReplaces verifies that a put replaces the entire existing item.
 func checkPutReplaces(ctx context.Context, w *awsEnv) error {
 	id := w.uniqueName()
 	if err := w.putItem(ctx, dynamoItem{
@@ -237,8 +238,8 @@ func checkPutReplaces(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// checkSDKRetrySeesOwnWrite: the SDK's retry after a lost response is rejected,
-// and the rejection shows the write's own revision.
+// checkSDKRetrySeesOwnWrite verifies that when the SDK retries a conditional put after a lost response, the retry is
+// rejected and returns the revision that the first attempt wrote.
 func checkSDKRetrySeesOwnWrite(ctx context.Context, w *awsEnv) error {
 	client := w.dynamoWithHTTPClient(func(base aws.HTTPClient) aws.HTTPClient { return &responseDropper{base: base} })
 	id := w.uniqueName()
@@ -257,7 +258,7 @@ func checkSDKRetrySeesOwnWrite(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkDateHeader: responses and rejections have a Date of this moment, and no Age.
+// checkDateHeader verifies that both success and error responses have a current Date header and no Age header.
 func checkDateHeader(ctx context.Context, w *awsEnv) error {
 	rec := &headerRecorder{}
 	client := w.dynamoWithHTTPClient(func(base aws.HTTPClient) aws.HTTPClient { rec.base = base; return rec })
@@ -283,7 +284,8 @@ func checkDateHeader(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkConditionalDelete: a delete removes an item only if its condition holds. A missing item fails the condition too.
+// checkConditionalDelete verifies that a delete removes an item only if its condition holds, and that the condition
+// fails for a missing item.
 func checkConditionalDelete(ctx context.Context, w *awsEnv) error {
 	id := w.uniqueName()
 	deleteIf := func(revision string) error {
@@ -309,7 +311,8 @@ func checkConditionalDelete(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// checkBatchWrite: a batch writes 25 items, except those that it returns as unprocessed. A batch of 26 is rejected.
+// checkBatchWrite verifies that each item in a batch of 25 is either written or returned as unprocessed, and that a
+// batch of 26 is rejected.
 func checkBatchWrite(ctx context.Context, w *awsEnv) error {
 	puts := make([]types.WriteRequest, 26)
 	for i := range puts {
@@ -330,7 +333,7 @@ func checkBatchWrite(ctx context.Context, w *awsEnv) error {
 	return wantErrorCode("a batch of 26", w.writeBatch(ctx, puts), "ValidationException")
 }
 
-// writeBatch retries unprocessed items, as the audit trail does.
+// writeBatch writes a batch and retries any unprocessed items, as the audit trail does.
 func (e *awsEnv) writeBatch(ctx context.Context, puts []types.WriteRequest) error {
 	left := map[string][]types.WriteRequest{e.table.name: puts}
 	for {

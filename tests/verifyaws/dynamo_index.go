@@ -12,10 +12,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 )
 
-// These checks verify, on a live server, the index and scan behavior by which claimonce finds the records that need a
-// reconciler or an operator. The index is a sparse GSI, whose partition key is a shard and whose sort key is a time.
+// These checks run against a live server to verify the index and scan behavior that claimonce uses to find records that
+// need a reconciler or an operator. The index is a sparse GSI, partitioned by shard and sorted by time.
 
-// checkSparseIndex: the index holds an item only while that has both of the index's keys.
+// checkSparseIndex verifies that an item appears in the index only while it has both index keys.
 func checkSparseIndex(ctx context.Context, w *awsEnv) error {
 	shard, listed, plain := w.uniqueName(), w.uniqueName(), w.uniqueName()
 	if err := w.putItem(ctx, dynamoItem{"id": stringAttr(plain), attrAt: numberAttr("5")}); err != nil {
@@ -66,11 +66,11 @@ func (e *awsEnv) wantIndexed(ctx context.Context, shard string, want ...string) 
 	return nil
 }
 
-// checkKeysOnlyIndex: the index brings the keys of table and index, in the order of its sort key, and nothing else.
+// checkKeysOnlyIndex verifies that an index query returns only the table and index keys, ordered by the sort key.
 func checkKeysOnlyIndex(ctx context.Context, w *awsEnv) error {
 	shard := w.uniqueName()
 	var want []string
-	for _, at := range []int{9, 10, 200} { // as text, 10 would come first
+	for _, at := range []int{9, 10, 200} { // Sorted as strings, 10 would come first.
 		id := w.uniqueName()
 		want = append(want, id)
 		err := w.putItem(ctx, dynamoItem{
@@ -85,7 +85,7 @@ func checkKeysOnlyIndex(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	var items []dynamoItem
-	err := eventually(ctx, indexTimeout, func() (err error) { // A later query may reach a replica that lags.
+	err := eventually(ctx, indexTimeout, func() (err error) { // A later query may hit a lagging replica.
 		items, err = w.queryIndex(ctx, shard)
 		if err == nil && len(items) != len(want) {
 			return factDisprovedf("the index has %d items, not %d", len(items), len(want))
@@ -103,7 +103,8 @@ func checkKeysOnlyIndex(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkIndexFollowsWrites: a put with another index key moves the item in the index, and a delete removes it.
+// checkIndexFollowsWrites verifies that changing an item's index key moves it within the index, and that deleting the
+// item removes it from the index.
 func checkIndexFollowsWrites(ctx context.Context, w *awsEnv) error {
 	id, from, to := w.uniqueName(), w.uniqueName(), w.uniqueName()
 	for _, shard := range []string{from, to} {
@@ -128,8 +129,8 @@ func checkIndexFollowsWrites(ctx context.Context, w *awsEnv) error {
 	return eventually(ctx, indexTimeout, func() error { return w.wantIndexed(ctx, to) })
 }
 
-// checkQueryPagination: the pages of a query return each item in its range once,
-// even if a page ends among equal sort keys.
+// checkQueryPagination verifies that a paginated query returns each item in its range exactly once, even if a page
+// boundary falls between items with equal sort keys.
 func checkQueryPagination(ctx context.Context, w *awsEnv) error {
 	shard := w.uniqueName()
 	var ids []string
@@ -151,7 +152,8 @@ func checkQueryPagination(ctx context.Context, w *awsEnv) error {
 	})
 }
 
-// queryInPagesOfTwo reads a shard from a sort key on. Like the store, it builds each start key from the three keys.
+// queryInPagesOfTwo reads a shard starting at the given sort key. Like the store, it builds each page's start key from
+// the table key and the two index keys.
 func (e *awsEnv) queryInPagesOfTwo(ctx context.Context, shard, from string) (ids []string, err error) {
 	in := &dynamodb.QueryInput{
 		TableName: &e.table.name, IndexName: aws.String(indexName), Limit: aws.Int32(2),
@@ -178,7 +180,7 @@ func (e *awsEnv) queryInPagesOfTwo(ctx context.Context, shard, from string) (ids
 	return nil, factDisprovedf("the query had not ended after %d pages", maxPages)
 }
 
-// putTaggedItems writes n items with a new tag, by which a scan tells them from the items of other checks.
+// putTaggedItems writes n items with a unique tag, so that a scan can distinguish them from other checks' items.
 func (e *awsEnv) putTaggedItems(ctx context.Context, n int, filler string) (tag string, ids []string, err error) {
 	tag = e.uniqueName()
 	for range n {
@@ -193,7 +195,7 @@ func (e *awsEnv) putTaggedItems(ctx context.Context, n int, filler string) (tag 
 	return tag, ids, nil
 }
 
-// scanInputForTag asks for the ids of the items with a tag.
+// scanInputForTag returns a scan request for the IDs of the items with the given tag.
 func (e *awsEnv) scanInputForTag(tag string) *dynamodb.ScanInput {
 	return &dynamodb.ScanInput{
 		TableName: &e.table.name, ConsistentRead: aws.Bool(true), ProjectionExpression: aws.String("id"),
@@ -203,10 +205,10 @@ func (e *awsEnv) scanInputForTag(tag string) *dynamodb.ScanInput {
 	}
 }
 
-// maxPages ends a check on a server whose pages never end.
+// maxPages keeps a check from looping forever if the server never returns a final page.
 const maxPages = 200
 
-// scanAllPages reads all pages. Like the store, it keeps only the last id between two pages.
+// scanAllPages reads every page of a scan. Like the store, it uses only the last ID as the cursor.
 func (e *awsEnv) scanAllPages(ctx context.Context, in *dynamodb.ScanInput) (ids []string, pages int, err error) {
 	for pages < maxPages {
 		out, err := e.dynamo.Scan(ctx, in)
@@ -231,7 +233,7 @@ func (e *awsEnv) scanAllPages(ctx context.Context, in *dynamodb.ScanInput) (ids 
 	return nil, 0, factDisprovedf("the scan had not ended after %d pages", maxPages)
 }
 
-// wantSameElements compares two lists in any order.
+// wantSameElements checks that got and want have the same elements, ignoring order.
 func wantSameElements(what string, got, want []string) error {
 	if !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
 		return factDisprovedf("%s returned %v, not %v", what, got, want)
@@ -239,7 +241,7 @@ func wantSameElements(what string, got, want []string) error {
 	return nil
 }
 
-// checkParallelScan: the pages of all segments together return each matching item once.
+// checkParallelScan verifies that a parallel scan returns each matching item exactly once across all segments.
 func checkParallelScan(ctx context.Context, w *awsEnv) error {
 	const segments = 4
 	tag, want, err := w.putTaggedItems(ctx, 24, "x")
@@ -264,7 +266,8 @@ func checkParallelScan(ctx context.Context, w *awsEnv) error {
 	return wantSameElements("the segments", got, want)
 }
 
-// checkScanPageLimit: a scan without a limit stops after reading a megabyte, however little of it is returned.
+// checkScanPageLimit verifies that without a Limit, a scan page ends after reading 1 MB, no matter how little of that
+// data is returned.
 func checkScanPageLimit(ctx context.Context, w *awsEnv) error {
 	tag, want, err := w.putTaggedItems(ctx, 5, strings.Repeat("x", 300<<10))
 	if err != nil {

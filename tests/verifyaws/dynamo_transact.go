@@ -13,7 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// These checks verify, on a live server, the behavior of TransactWriteItems that claimonce relies on when it commits a
+// These checks run against a live server to verify the TransactWriteItems behavior that claimonce relies on to commit a
 // handler's writes together with the idempotency record.
 
 func (e *awsEnv) transactWrite(ctx context.Context, token string, puts ...types.Put) error {
@@ -37,7 +37,7 @@ func conditionalPutForClaim(id string) types.Put {
 	}
 }
 
-// cancellationReasons gives the reasons of a transaction that did not happen.
+// cancellationReasons extracts the reasons from the error of a transaction that should have been canceled.
 func cancellationReasons(err error) ([]types.CancellationReason, error) {
 	if err == nil {
 		return nil, factDisprovedf("a transaction with a condition that is false was accepted")
@@ -49,8 +49,8 @@ func cancellationReasons(err error) ([]types.CancellationReason, error) {
 	return c.CancellationReasons, nil
 }
 
-// checkTxReasonOrder: a canceled transaction gives one reason per action, in order.
-// A failed condition returns the item.
+// checkTxReasonOrder verifies that a canceled transaction reports one reason per action, in order, and that the reason
+// for a failed condition includes the item.
 func checkTxReasonOrder(ctx context.Context, w *awsEnv) error {
 	taken := w.uniqueName()
 	if err := w.putItem(ctx, dynamoItem{"id": stringAttr(taken), "revision": stringAttr("old")}); err != nil {
@@ -74,7 +74,7 @@ func checkTxReasonOrder(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkTxAtomic: a canceled transaction has written nothing.
+// checkTxAtomic verifies that a canceled transaction writes nothing.
 func checkTxAtomic(ctx context.Context, w *awsEnv) error {
 	free, taken := w.uniqueName(), w.uniqueName()
 	if err := w.putItem(ctx, dynamoItem{"id": stringAttr(taken)}); err != nil {
@@ -91,8 +91,8 @@ func checkTxAtomic(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// checkTxTokenIdempotent: the same transaction with the same token, of 36 characters,
-// succeeds again and is not applied again.
+// checkTxTokenIdempotent verifies that repeating a transaction with the same 36-character token succeeds without
+// applying it again.
 func checkTxTokenIdempotent(ctx context.Context, w *awsEnv) error {
 	id, token := w.uniqueName(), (rand.Text() + rand.Text())[:36]
 	if err := w.transactWrite(ctx, token, conditionalPutForClaim(id)); err != nil {
@@ -107,7 +107,7 @@ func checkTxTokenIdempotent(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkTxTokenMismatch: another transaction with the same token is rejected.
+// checkTxTokenMismatch verifies that reusing a token for a different transaction is rejected.
 func checkTxTokenMismatch(ctx context.Context, w *awsEnv) error {
 	token := rand.Text()
 	if err := w.transactWrite(ctx, token, conditionalPutForClaim(w.uniqueName())); err != nil {
@@ -117,14 +117,14 @@ func checkTxTokenMismatch(ctx context.Context, w *awsEnv) error {
 		w.transactWrite(ctx, token, conditionalPutForClaim(w.uniqueName())), "IdempotentParameterMismatchException")
 }
 
-// checkTxOneActionPerItem: two actions on one item are rejected as a whole.
+// checkTxOneActionPerItem verifies that a transaction with two actions on the same item is rejected.
 func checkTxOneActionPerItem(ctx context.Context, w *awsEnv) error {
 	id := w.uniqueName()
 	return wantErrorCode("a transaction with two actions on one item",
 		w.transactWrite(ctx, "", conditionalPutForClaim(id), conditionalPutForClaim(id)), "ValidationException")
 }
 
-// checkTxMaxActions: a transaction has up to 100 actions.
+// checkTxMaxActions verifies that a transaction is limited to 100 actions.
 func checkTxMaxActions(ctx context.Context, w *awsEnv) error {
 	base := w.uniqueName()
 	var puts []types.Put
@@ -137,8 +137,8 @@ func checkTxMaxActions(ctx context.Context, w *awsEnv) error {
 	return wantErrorCode("a transaction of 101 actions", w.transactWrite(ctx, "", puts...), "ValidationException")
 }
 
-// checkTxReasonPerAction: if several conditions fail, each action has its own reason. The record's reason decides the
-// outcome, so no other may hide it.
+// checkTxReasonPerAction verifies that each action reports its own reason when several conditions fail. The store
+// determines the outcome from the reason for the record's write, so other failures must not mask it.
 func checkTxReasonPerAction(ctx context.Context, w *awsEnv) error {
 	var puts []types.Put
 	for range 3 {
@@ -164,7 +164,7 @@ func checkTxReasonPerAction(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkTxWriteUnits: a write in a transaction is billed two units for each 1,024 bytes, rounded up.
+// checkTxWriteUnits verifies that a transactional write consumes two units per 1,024 bytes, rounded up.
 func checkTxWriteUnits(ctx context.Context, w *awsEnv) error {
 	for size, want := range map[int]float64{writeUnitBytes: 2, writeUnitBytes + 1: 4} {
 		out, err := w.dynamo.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{
@@ -186,7 +186,8 @@ func checkTxWriteUnits(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkTxItemTooLarge: an item that is too large is reported with the same text, as an error or as a reason.
+// checkTxItemTooLarge verifies that a transaction reports an oversized item with the same message as PutItem, either in
+// the error or in a cancellation reason.
 func checkTxItemTooLarge(ctx context.Context, w *awsEnv) error {
 	err := w.transactWrite(ctx, "", types.Put{Item: itemOfSize(w.uniqueName(), maxItemBytes+1)})
 	if err == nil {

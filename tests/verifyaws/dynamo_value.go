@@ -13,10 +13,11 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// These checks verify, on a live server, what claimonce assumes about DynamoDB's values, size limits and billing.
+// These checks run against a live server to verify claimonce's assumptions about DynamoDB values, size limits and
+// billing.
 
-// wantCurrentDateHeader checks the Date header against this machine's clock. The store uses that header to detect clock
-// skew. A larger skew would delay the takeover of expired claims.
+// wantCurrentDateHeader checks that the Date header is within a minute of the local clock. The store uses that header
+// to detect clock skew, and a larger skew would delay the takeover of expired claims.
 func wantCurrentDateHeader(h http.Header) error {
 	at, err := http.ParseTime(h.Get("Date"))
 	switch {
@@ -32,7 +33,7 @@ func wantCurrentDateHeader(h http.Header) error {
 	return nil
 }
 
-// checkNumberRoundTrip: whole numbers of 64 bits come back digit for digit.
+// checkNumberRoundTrip verifies that 64-bit integers are stored without loss of precision.
 func checkNumberRoundTrip(ctx context.Context, w *awsEnv) error {
 	numbers := []string{"0", "9007199254740993", "9223372036854775807", "-9223372036854775808", "1700000000000"}
 	for _, want := range numbers {
@@ -47,7 +48,7 @@ func checkNumberRoundTrip(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkStringRoundTrip: text of any UTF-8 and bytes of any value come back exactly, the id too.
+// checkStringRoundTrip verifies that UTF-8 strings (including IDs) and arbitrary bytes are returned unchanged.
 func checkStringRoundTrip(ctx context.Context, w *awsEnv) error {
 	odd := "é 日本 😀 \x00\x01\u007f \"'\\/ \u2028\ufffd"
 	it, err := w.wantItemRoundTrip(ctx, stringAttr(odd))
@@ -67,7 +68,7 @@ func checkStringRoundTrip(ctx context.Context, w *awsEnv) error {
 	if got, _ := it["v"].(*types.AttributeValueMemberB); got == nil || !bytes.Equal(got.Value, all) {
 		return factDisprovedf("bytes of every value came back as %v", it["v"])
 	}
-	id := w.uniqueName() + "/é😀\x01:é" // the last letter composed of two: another id than with one
+	id := w.uniqueName() + "/é😀\x01:é" // Unicode normalization would change the final, decomposed letter.
 	if err := w.putItem(ctx, dynamoItem{"id": stringAttr(id)}); err != nil {
 		return err
 	}
@@ -77,7 +78,7 @@ func checkStringRoundTrip(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// checkEmptyValues: empty text, bytes, lists and maps may be stored, and are not absent afterwards.
+// checkEmptyValues verifies that empty strings, binary values, lists and maps can be stored and read back.
 func checkEmptyValues(ctx context.Context, w *awsEnv) error {
 	for name, v := range map[string]types.AttributeValue{
 		"text": stringAttr(""), "bytes": binaryAttr([]byte{}),
@@ -110,12 +111,12 @@ const (
 	maxIDBytes     = 2048
 )
 
-// itemOfSize is an item of that many bytes by the documented rules: names and values count.
+// itemOfSize returns an item of the given size in bytes. As AWS documents, both attribute names and values count.
 func itemOfSize(id string, size int) dynamoItem {
 	return dynamoItem{"id": stringAttr(id), "body": binaryAttr(make([]byte, size-len("id")-len(id)-len("body")))}
 }
 
-// checkMaxItemSize: an item of 409,600 bytes by these rules is stored.
+// checkMaxItemSize verifies that an item of exactly 409,600 bytes is accepted.
 func checkMaxItemSize(ctx context.Context, w *awsEnv) error {
 	if err := w.putItem(ctx, itemOfSize(w.uniqueName(), maxItemBytes)); err != nil {
 		if errorCode(err) == "ValidationException" {
@@ -126,7 +127,8 @@ func checkMaxItemSize(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkItemTooLarge: one byte more is a ValidationException whose text says what the store looks for.
+// checkItemTooLarge verifies that an item one byte over the limit causes a ValidationException with the message that
+// the store looks for.
 func checkItemTooLarge(ctx context.Context, w *awsEnv) error {
 	err := w.putItem(ctx, itemOfSize(w.uniqueName(), maxItemBytes+1))
 	if e := wantErrorCode("an item of 409,601 bytes", err, "ValidationException"); e != nil {
@@ -138,7 +140,7 @@ func checkItemTooLarge(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkWriteUnits: a write is billed one unit for each 1,024 bytes, rounded up.
+// checkWriteUnits verifies that a write consumes one unit per 1,024 bytes, rounded up.
 func checkWriteUnits(ctx context.Context, w *awsEnv) error {
 	for _, c := range []struct {
 		size int
@@ -155,7 +157,7 @@ func checkWriteUnits(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkListAndMapSizeOverhead: a list or map counts 3 bytes, and 1 for each element.
+// checkListAndMapSizeOverhead verifies that a list or map has an overhead of 3 bytes plus 1 byte per element.
 func checkListAndMapSizeOverhead(ctx context.Context, w *awsEnv) error {
 	const elements = 10
 	for _, kind := range []string{"list", "map"} {
@@ -177,7 +179,7 @@ func checkListAndMapSizeOverhead(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// nestedValue is a list or map of elements of one byte each; size is that of names and values.
+// nestedValue returns a list or map of one-byte elements, along with the total size of its names and values.
 func nestedValue(kind string, elements int) (size int, v types.AttributeValue) {
 	list, m := []types.AttributeValue{}, dynamoItem{}
 	for i := range elements {
@@ -203,7 +205,7 @@ func (e *awsEnv) consumedWriteUnits(ctx context.Context, it dynamoItem) (float64
 	return aws.ToFloat64(out.ConsumedCapacity.CapacityUnits), nil
 }
 
-// checkMaxKeySize: a partition key has up to 2,048 bytes.
+// checkMaxKeySize verifies that a partition key is limited to 2,048 bytes.
 func checkMaxKeySize(ctx context.Context, w *awsEnv) error {
 	id := w.uniqueName() + "é"
 	id += strings.Repeat("x", maxIDBytes-len(id))

@@ -24,13 +24,13 @@ import (
 
 // awsEnv holds a run's clients and the names of everything it created. It is safe for concurrent use.
 //
-// Every name begins with prefix, and is noted before the call that creates it. So the clean-up misses nothing, even if
-// a response is lost, and touches nothing of anybody else.
+// Every resource name begins with prefix and is recorded before the resource is created. This ensures that cleanup
+// finds every resource, even if a response was lost, and never touches anyone else's.
 type awsEnv struct {
 	sqs    *sqs.Client
 	dynamo *dynamodb.Client
-	prefix string // of this run
-	aws    bool   // the real one, not a server like it
+	prefix string // resource name prefix, unique to this run
+	aws    bool   // true for real AWS, false for an emulator
 	table  scratchTable
 	serial atomic.Int64
 
@@ -39,20 +39,20 @@ type awsEnv struct {
 	tables []string
 }
 
-// newAWSEnv picks random names, so that two runs in one account never collide.
+// newAWSEnv returns an environment with a randomized name prefix, so that runs in the same account do not collide.
 func newAWSEnv(s *sqs.Client, d *dynamodb.Client, prefix string, onAWS bool) *awsEnv {
 	w := &awsEnv{sqs: s, dynamo: d, prefix: prefix + strings.ToLower(rand.Text()[:10]) + "-", aws: onAWS}
 	w.table = scratchTable{name: w.prefix + "records", ready: make(chan struct{})}
 	return w
 }
 
-// tag marks what this program creates, so that a user can find leftovers after a crash.
+// The resources that this program creates carry this tag, so that a user can find leftovers after a crash.
 const (
 	tagName  = "created-by"
 	tagValue = "claimonce-verifyaws"
 )
 
-// uniqueName returns a name that no other check of the run has.
+// uniqueName returns a name that is unique within the run.
 func (e *awsEnv) uniqueName() string { return fmt.Sprintf("%s%d", e.prefix, e.serial.Add(1)) }
 
 func (e *awsEnv) trackQueue(name string) {
@@ -74,7 +74,7 @@ func (e *awsEnv) createdResources() (queues, tables []string) {
 	return append([]string(nil), e.queues...), append([]string(nil), e.tables...)
 }
 
-// sleepContext waits. It reports an error if ctx ended first.
+// sleepContext sleeps for d. It returns an error if ctx is done first.
 func sleepContext(ctx context.Context, d time.Duration) error {
 	if !backoff.Sleep(ctx, d) {
 		return context.Cause(ctx)
@@ -96,14 +96,15 @@ func eventually(ctx context.Context, limit time.Duration, look func() error) err
 	}
 }
 
-// cleanUp deletes every resource that may have been created. Its error names those that remain.
+// cleanUp deletes every resource that may have been created. The error lists any that could not be deleted.
 func (e *awsEnv) cleanUp(ctx context.Context) error {
 	queues, tables := e.createdResources()
 	return errors.Join(deleteResources("queue", queues, func(name string) error { return e.deleteQueue(ctx, name) }),
 		deleteResources("table", tables, func(name string) error { return e.deleteTable(ctx, name) }))
 }
 
-// deleteResources removes the named resources. It reports all that remain but only one cause, which they usually share.
+// deleteResources removes the named resources. The error lists every resource that could not be removed, but wraps only
+// the first failure, since the cause is usually the same.
 func deleteResources(what string, names []string, remove func(string) error) error {
 	var left []string
 	var first error
@@ -132,7 +133,7 @@ func (e *awsEnv) deleteQueue(ctx context.Context, name string) error {
 	return err
 }
 
-// deleteTable waits while the table is still being created: until then it cannot be deleted.
+// deleteTable deletes a table. It retries because a table cannot be deleted while it is still being created.
 // https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_DeleteTable.html
 func (e *awsEnv) deleteTable(ctx context.Context, name string) error {
 	return eventually(ctx, cleanupTimeout, func() error {
@@ -144,7 +145,7 @@ func (e *awsEnv) deleteTable(ctx context.Context, name string) error {
 	})
 }
 
-// errorCode is an error's code without the prefixes of the older protocol; "" if it has none.
+// errorCode returns the AWS error code of err without any protocol-specific prefix, or "" if err has no code.
 func errorCode(err error) string {
 	api, ok := errors.AsType[smithy.APIError](err)
 	if !ok {
@@ -168,7 +169,7 @@ func wantErrorCode(what string, err error, codes ...string) error {
 	return factDisprovedf("%s was rejected with %s, instead of %s", what, got, strings.Join(codes, " or "))
 }
 
-// responseDropper drops the first response: the call is made, and the connection is gone before the response.
+// responseDropper drops the first response, simulating a connection that fails after the server handles the request.
 type responseDropper struct {
 	base aws.HTTPClient
 	once sync.Once
@@ -179,8 +180,8 @@ func (d *responseDropper) Do(r *http.Request) (*http.Response, error) {
 	resp, err := d.base.Do(r)
 	d.once.Do(func() {
 		if err == nil {
-			_, _ = io.Copy(io.Discard, resp.Body) // to its end, or the SDK warns of a wrong checksum
-			_ = resp.Body.Close()                 // nobody reads it
+			_, _ = io.Copy(io.Discard, resp.Body) // Drain the body, or the SDK warns about a bad checksum.
+			_ = resp.Body.Close()                 // The response is being discarded.
 			resp, err = nil, &lostResponseError{}
 		}
 	})
@@ -195,13 +196,13 @@ func (*lostResponseError) Error() string {
 	return "connection reset by peer: the response was dropped on purpose"
 }
 
-// Timeout makes it a timeout to the SDK.
+// Timeout returns true so that the SDK treats the error as a timeout.
 func (*lostResponseError) Timeout() bool { return true }
 
-// Temporary is what the SDK's retryer asks for too.
+// Temporary returns true because the SDK's retryer checks this method too.
 func (*lostResponseError) Temporary() bool { return true }
 
-// headerRecorder keeps the headers of responses.
+// headerRecorder is an HTTP client that records response headers.
 type headerRecorder struct {
 	base            aws.HTTPClient
 	mu              sync.Mutex
@@ -225,7 +226,7 @@ func (h *headerRecorder) headers() []http.Header {
 	return h.responseHeaders
 }
 
-// dynamoWithHTTPClient returns the environment's DynamoDB client with another HTTP client around its own.
+// dynamoWithHTTPClient returns a copy of the DynamoDB client with wrap applied to its HTTP client.
 func (e *awsEnv) dynamoWithHTTPClient(wrap func(base aws.HTTPClient) aws.HTTPClient) *dynamodb.Client {
 	return dynamodb.New(e.dynamo.Options(), func(o *dynamodb.Options) { o.HTTPClient = wrap(o.HTTPClient) })
 }

@@ -15,15 +15,14 @@ import (
 // An awsFact is an AWS behavior that this module relies on. tests/verifyaws/README.md describes it under the same id.
 type awsFact struct {
 	id            string
-	name          string // of the check
+	name          string // name of the check
 	check         checkFunc
 	noCheckReason string // why the fact has no check
-	table         bool   // the check uses the run's table
+	table         bool   // whether the check uses the run's table
 }
 
-// A checkFunc returns nil if the fact holds, a [factDisprovedError] if it does not,
-// and [skipError] if this server cannot show it.
-// Any other error means the check was inconclusive.
+// A checkFunc returns nil if the fact holds, a [factDisprovedError] if it does not, and a [skipError] if the fact
+// cannot be checked on this server. Any other error means that the check was inconclusive.
 type checkFunc func(context.Context, *awsEnv) error
 
 // A factDisprovedError is the evidence that a fact does not hold.
@@ -32,12 +31,12 @@ type factDisprovedError struct{ text string }
 // Error implements error.
 func (e *factDisprovedError) Error() string { return e.text }
 
-// factDisprovedf says what was seen instead of the fact.
+// factDisprovedf returns an error describing the observed behavior that contradicts a fact.
 func factDisprovedf(format string, args ...any) error {
 	return &factDisprovedError{fmt.Sprintf(format, args...)}
 }
 
-// skipError is the reason why a check does not apply to this server.
+// skipError explains why a check does not apply to this server.
 type skipError struct{ reason string }
 
 // Error implements error.
@@ -54,11 +53,11 @@ type verdictKind int
 
 const (
 	unchecked  verdictKind = iota
-	holds                  // as documented
-	fails                  // something else was seen
-	broken                 // the check met an error that says nothing of the fact
-	known                  // fails or broken, and listed as such
-	unexpected             // holds, although listed as failing
+	holds                  // the server behaved as documented
+	fails                  // the server contradicted the fact
+	broken                 // an unrelated error made the check inconclusive
+	known                  // the check did not pass, but is listed as a known difference
+	unexpected             // the check passed despite being listed as a known difference
 )
 
 func (k verdictKind) String() string {
@@ -79,8 +78,9 @@ func (k verdictKind) String() string {
 	return "?"
 }
 
-// verdictFor turns the error of a check into a verdict. reason is that of the list of known differences.
-// A reason that begins with "sometimes" describes a race in the server, so its fact may also hold.
+// verdictFor converts the result of a check into a verdict. If the fact is listed as a known difference, reason is the
+// explanation from that list. A reason that begins with "sometimes" describes a race in the server, so the check is
+// also allowed to pass.
 func verdictFor(f awsFact, err error, reason string, listed bool) factVerdict {
 	v := factVerdict{fact: f}
 	_, skip := errors.AsType[*skipError](err)
@@ -108,20 +108,21 @@ func verdictFor(f awsFact, err error, reason string, listed bool) factVerdict {
 }
 
 const (
-	// checkTimeout bounds one check. The longest waits out two long polls and a few visibilities.
+	// checkTimeout is the time limit for one check. The slowest waits for two long polls and a few visibility timeouts.
 	checkTimeout = 100 * time.Second
-	// cleanupTimeout bounds the clean-up, which goes on after an interrupt.
+	// cleanupTimeout is the time limit for cleanup, which runs even after an interrupt.
 	cleanupTimeout = time.Minute
-	// maxConcurrentChecks limits parallel checks. They mostly wait, but a new account is throttled early.
+	// maxConcurrentChecks limits how many checks run in parallel. The checks spend most of their time waiting, but new
+	// AWS accounts have low rate limits.
 	maxConcurrentChecks = 16
 )
 
-// checkAllFacts returns the verdicts in the order of the facts. SQS checks mostly wait, so they run in parallel. Table
-// checks run one by one: some servers undo a canceled transaction by restoring all tables,
-// which loses concurrent writes.
+// checkAllFacts runs the checks and returns one verdict per fact, in order. SQS checks mostly wait, so they run in
+// parallel. Table checks run sequentially because some emulators roll back a canceled transaction by restoring all
+// tables, which loses concurrent writes.
 func checkAllFacts(ctx context.Context, w *awsEnv, p factsToCheck) []factVerdict {
 	var running sync.WaitGroup
-	running.Go(func() { w.table.create(ctx, w) }) // what it may create must be known before the clean-up
+	running.Go(func() { w.table.create(ctx, w) }) // This must finish before cleanup, or the table could leak.
 	verdicts := make([]factVerdict, len(p.facts))
 	running.Go(func() {
 		for i, f := range p.facts {
@@ -160,7 +161,7 @@ func checkFact(ctx context.Context, w *awsEnv, f awsFact, list knownFailures) fa
 	return verdictFor(f, err, reason, listed)
 }
 
-// runCatchingPanic turns a check's panic into an error, so that the clean-up still runs.
+// runCatchingPanic converts a panic in a check into an error, so that cleanup still runs.
 func runCatchingPanic(ctx context.Context, w *awsEnv, c checkFunc) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -170,7 +171,7 @@ func runCatchingPanic(ctx context.Context, w *awsEnv, c checkFunc) (err error) {
 	return c(ctx, w)
 }
 
-// printReport prints a line for each fact, then the counts.
+// printReport prints one line per fact, followed by a summary.
 func printReport(w io.Writer, verdicts []factVerdict) {
 	for _, v := range verdicts {
 		line := fmt.Sprintf("%-5s %s", v.fact.id, v.kind)
@@ -185,7 +186,7 @@ func printReport(w io.Writer, verdicts []factVerdict) {
 	fmt.Fprintln(w, summaryLine(verdicts))
 }
 
-// summaryLine is the closing line.
+// summaryLine returns the last line of the report, which counts the verdicts of each kind.
 func summaryLine(verdicts []factVerdict) string {
 	n := make([]int, unexpected+1)
 	for _, v := range verdicts {
@@ -212,19 +213,19 @@ func allVerdictsAcceptable(verdicts []factVerdict) bool {
 	return true
 }
 
-// knownFailures are ids of facts that a server is known to fail, with the reason.
+// knownFailures maps the ID of each fact that is known not to hold on a server to the reason.
 type knownFailures map[string]string
 
-// loadKnownFailures reads a file of known differences; no name means none.
+// loadKnownFailures reads a file of known differences. An empty path yields an empty list.
 func loadKnownFailures(path string) (knownFailures, error) {
 	if path == "" {
 		return knownFailures{}, nil
 	}
-	file, err := os.Open(path) //nolint:gosec // the file that the user names
+	file, err := os.Open(path) //nolint:gosec // The user chooses which file to read.
 	if err != nil {
 		return nil, fmt.Errorf("known differences: %w", err)
 	}
-	defer func() { _ = file.Close() }() // it was only read
+	defer func() { _ = file.Close() }() // The file is read-only, so the error can be ignored.
 	list, err := parseKnownFailures(file, allFacts())
 	if err != nil {
 		return nil, fmt.Errorf("known differences in %s: %w", path, err)
@@ -232,7 +233,7 @@ func loadKnownFailures(path string) (knownFailures, error) {
 	return list, nil
 }
 
-// parseKnownFailures takes lines of an id and a reason. Empty lines and those that begin with # are comments.
+// parseKnownFailures parses lines consisting of an ID and a reason. It skips blank lines and lines that begin with #.
 func parseKnownFailures(r io.Reader, all []awsFact) (knownFailures, error) {
 	checked := map[string]bool{}
 	for _, f := range all {

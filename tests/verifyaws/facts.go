@@ -2,7 +2,7 @@ package main
 
 import "slices"
 
-// allFacts lists the facts of tests/verifyaws/README.md in order. Ids are never reused.
+// allFacts returns the facts in the order in which tests/verifyaws/README.md lists them. IDs are never reused.
 func allFacts() []awsFact {
 	return slices.Concat(dynamoFacts(), sqsFacts(), fifoFacts(), otherFacts())
 }

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 )
 
-// TestEveryFactHoldsOnAwstest is in a bubble, where the waits of the checks take no time.
+// TestEveryFactHoldsOnAwstest runs each check in a synctest bubble, so its waits take no real time.
 func TestEveryFactHoldsOnAwstest(t *testing.T) {
 	t.Parallel()
 	for _, f := range allFacts() {
@@ -32,7 +32,7 @@ func TestEveryFactHoldsOnAwstest(t *testing.T) {
 	}
 }
 
-// row is a line of a table of tests/verifyaws/README.md.
+// row is one row of a fact table in tests/verifyaws/README.md.
 type row struct{ id, says, relied, claimed, check string }
 
 const (
@@ -117,8 +117,8 @@ func TestEveryFactCitesARecordOrSaysThatItHasNone(t *testing.T) {
 	}
 }
 
-// TestCodeThatReliesOnFactsIsThere finds names that a change of the code has left behind: paths from the root, files of
-// the same folder, and identifiers in it.
+// The README's "relied on by" column must not contain stale references. A reference is either a path from the
+// repository root, or a file or identifier in the directory of the preceding path.
 func TestCodeThatReliesOnFactsIsThere(t *testing.T) {
 	t.Parallel()
 	_, rows := readPage(t)
@@ -148,7 +148,7 @@ func TestCodeThatReliesOnFactsIsThere(t *testing.T) {
 	}
 }
 
-// contains: a file of the folder has the word, its tests aside.
+// contains reports whether word appears in any non-test Go file in folder.
 func contains(t *testing.T, folder, word string) bool {
 	t.Helper()
 	files, err := filepath.Glob("../../" + folder + "/*.go")

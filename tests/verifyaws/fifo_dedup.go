@@ -11,8 +11,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// checkFIFODedup: for five minutes, a message with the same deduplication id is accepted but not delivered, even if the
-// first was deleted.
+// checkFIFODedup verifies that within the five-minute deduplication window, a message with a repeated deduplication ID
+// is accepted but not delivered, even if the first message was deleted.
 func checkFIFODedup(ctx context.Context, w *awsEnv) error {
 	q, err := w.newFIFOQueue(ctx)
 	if err != nil {
@@ -42,12 +42,12 @@ func checkFIFODedup(ctx context.Context, w *awsEnv) error {
 	return q.wantNoMessage(ctx, "a third one with the same id, after the first was deleted", 2)
 }
 
-// checkFIFODedupAcrossGroups: by default the id counts in the whole queue, across groups.
+// checkFIFODedupAcrossGroups verifies that by default, deduplication applies across all groups in a queue.
 func checkFIFODedupAcrossGroups(ctx context.Context, w *awsEnv) error {
 	return w.wantDedupAcrossGroups(ctx, 1)
 }
 
-// checkFIFODedupPerGroup: with the scope messageGroup the id counts in its group only.
+// checkFIFODedupPerGroup verifies that deduplication applies only within a group if DeduplicationScope is messageGroup.
 func checkFIFODedupPerGroup(ctx context.Context, w *awsEnv) error {
 	return w.wantDedupAcrossGroups(ctx, 2, "DeduplicationScope", "messageGroup", "FifoThroughputLimit",
 		"perMessageGroupId")
@@ -69,7 +69,7 @@ func (e *awsEnv) wantDedupAcrossGroups(ctx context.Context, want int, attributes
 	return q.wantNoMessage(ctx, "after as many messages as there should be", 2)
 }
 
-// checkDedupByContent: with ContentBasedDeduplication the body alone decides, not the attributes.
+// checkDedupByContent verifies that ContentBasedDeduplication compares only the body and ignores attributes.
 func checkDedupByContent(ctx context.Context, w *awsEnv) error {
 	q, err := w.newFIFOQueue(ctx, "ContentBasedDeduplication", "true")
 	if err != nil {
@@ -92,7 +92,7 @@ func checkDedupByContent(ctx context.Context, w *awsEnv) error {
 	return q.wantNoMessage(ctx, "after one message for each body", 2)
 }
 
-// checkFIFOMaxIDLength: group and deduplication ids have up to 128 characters.
+// checkFIFOMaxIDLength verifies that group and deduplication IDs can be up to 128 characters long.
 func checkFIFOMaxIDLength(ctx context.Context, w *awsEnv) error {
 	q, err := w.newFIFOQueue(ctx)
 	if err != nil {
@@ -109,7 +109,7 @@ func checkFIFOMaxIDLength(ctx context.Context, w *awsEnv) error {
 	return wantErrorCode("a deduplication id of 129 characters", err, "InvalidParameterValue")
 }
 
-// receiveWithAttemptID is a receive under an id, as the adapter does it on FIFO queues.
+// receiveWithAttemptID receives messages with a ReceiveRequestAttemptId, as the adapter does on FIFO queues.
 func (q *scratchQueue) receiveWithAttemptID(ctx context.Context, id string) ([]sqsMessage, error) {
 	out, err := q.w.sqs.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
 		QueueUrl: &q.url, MaxNumberOfMessages: 10, VisibilityTimeout: 60,
@@ -122,9 +122,8 @@ func (q *scratchQueue) receiveWithAttemptID(ctx context.Context, id string) ([]s
 	return out.Messages, nil
 }
 
-// checkReceiveAttemptID: a receive retried under the same id returns the same messages and handles,
-// although they are hidden.
-// A receive under another id returns none of them.
+// checkReceiveAttemptID verifies that retrying a receive with the same attempt ID returns the same messages and receipt
+// handles, even though the messages are in flight. A receive with a different ID returns none of them.
 func checkReceiveAttemptID(ctx context.Context, w *awsEnv) error {
 	q, err := w.newFIFOQueue(ctx)
 	if err != nil {
@@ -168,7 +167,7 @@ func receiptHandles(ms []sqsMessage) (list []string) {
 	return list
 }
 
-// checkFIFONameSuffix: a FIFO queue has a name that ends with .fifo, and no other queue can have one.
+// checkFIFONameSuffix verifies that the .fifo name suffix is required for FIFO queues and rejected for standard queues.
 func checkFIFONameSuffix(ctx context.Context, w *awsEnv) error {
 	for _, c := range []struct {
 		what, name string

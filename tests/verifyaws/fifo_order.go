@@ -11,7 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// newFIFOWithTwoGroups creates a FIFO queue that holds n messages of group a, and one of group b after them.
+// newFIFOWithTwoGroups creates a FIFO queue containing n messages in group "a", followed by one in group "b".
 func (e *awsEnv) newFIFOWithTwoGroups(ctx context.Context, n int) (*scratchQueue, error) {
 	q, err := e.newFIFOQueue(ctx)
 	if err != nil {
@@ -26,14 +26,14 @@ func (e *awsEnv) newFIFOWithTwoGroups(ctx context.Context, n int) (*scratchQueue
 	return q, err
 }
 
-// bodiesInGroup are the bodies of one group, in their order.
+// bodiesInGroup returns the bodies of the messages in the named group, in order.
 func bodiesInGroup(ms []sqsMessage, name string) []string {
 	return messageBodies(slices.DeleteFunc(slices.Clone(ms), func(m sqsMessage) bool {
 		return systemAttributeOf(m, types.MessageSystemAttributeNameMessageGroupId) != name
 	}))
 }
 
-// checkGroupOrder: messages of a group come in the order of sending, also several of them in one receive.
+// checkGroupOrder verifies that a group's messages are delivered in the order they were sent, even within one receive.
 func checkGroupOrder(ctx context.Context, w *awsEnv) error {
 	q, err := w.newFIFOWithTwoGroups(ctx, 5)
 	if err != nil {
@@ -49,7 +49,7 @@ func checkGroupOrder(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkInFlightBlocksGroup: while a message of a group is held, none behind it comes, and those of other groups do.
+// checkInFlightBlocksGroup verifies that an in-flight message blocks the rest of its group, but not other groups.
 func checkInFlightBlocksGroup(ctx context.Context, w *awsEnv) error {
 	q, err := w.newFIFOWithTwoGroups(ctx, 3)
 	if err != nil {
@@ -82,7 +82,8 @@ func checkInFlightBlocksGroup(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// checkOrderAfterNack: messages of a group that are requeued, head first, come again in their order.
+// checkOrderAfterNack verifies that a group's messages are redelivered in order if they are nacked starting with the
+// head.
 func checkOrderAfterNack(ctx context.Context, w *awsEnv) error {
 	q, err := w.newFIFOWithTwoGroups(ctx, 3)
 	if err != nil {
@@ -107,8 +108,8 @@ func checkOrderAfterNack(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkDelayedHeadBlocksGroup: while a head that was requeued with a delay is hidden,
-// what is behind it does not come.
+// checkDelayedHeadBlocksGroup verifies that when the head of a group is nacked with a delay, the rest of the group is
+// blocked until the head becomes visible again.
 func checkDelayedHeadBlocksGroup(ctx context.Context, w *awsEnv) error {
 	q, err := w.newFIFOQueue(ctx)
 	if err != nil {
@@ -136,8 +137,8 @@ func checkDelayedHeadBlocksGroup(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// checkFIFOStaleHandle: after the visibility timeout, a FIFO handle is either accepted or rejected as expired. After a
-// redelivery, the old handle cannot delete the message.
+// checkFIFOStaleHandle verifies that after a redelivery on a FIFO queue, calls with the old receipt handle are either
+// accepted or rejected as expired, but cannot delete the message.
 func checkFIFOStaleHandle(ctx context.Context, w *awsEnv) error {
 	q, err := w.newFIFOQueue(ctx)
 	if err != nil {
@@ -174,8 +175,8 @@ func checkFIFOStaleHandle(ctx context.Context, w *awsEnv) error {
 	return q.delete(ctx, again)
 }
 
-// checkFIFODeleteAfterExpiry: a delete between the visibility timeout and the redelivery is either accepted or
-// rejected as expired.
+// checkFIFODeleteAfterExpiry verifies that a delete made after the visibility timeout expires, but before redelivery,
+// is either accepted or rejected as expired.
 func checkFIFODeleteAfterExpiry(ctx context.Context, w *awsEnv) error {
 	q, err := w.newFIFOQueue(ctx)
 	if err != nil {
@@ -194,13 +195,14 @@ func checkFIFODeleteAfterExpiry(ctx context.Context, w *awsEnv) error {
 	return wantSuccessOrHandleExpired("deleting a message whose visibility has ended", q.delete(ctx, m))
 }
 
-// checkFIFOAttributes: group, deduplication id and a rising sequence number come with the system attributes.
+// checkFIFOAttributes verifies that the system attributes include the group ID, the deduplication ID, and an increasing
+// sequence number.
 func checkFIFOAttributes(ctx context.Context, w *awsEnv) error {
 	q, err := w.newFIFOQueue(ctx)
 	if err != nil {
 		return err
 	}
-	const count = 8 // numbers that are random rise as well, once in 40,320 times
+	const count = 8 // Eight random numbers would be in ascending order only once in 40,320 runs.
 	for i := range count {
 		if _, err := q.send(ctx, strconv.Itoa(i), withMessageGroup("a", "d"+strconv.Itoa(i))); err != nil {
 			return err
@@ -225,7 +227,7 @@ func checkFIFOAttributes(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkFIFORequiresGroup: a FIFO queue takes no message without a group, nor one without an id for deduplication.
+// checkFIFORequiresGroup verifies that a FIFO queue rejects a message that lacks a group ID or a deduplication ID.
 func checkFIFORequiresGroup(ctx context.Context, w *awsEnv) error {
 	q, err := w.newFIFOQueue(ctx)
 	if err != nil {
@@ -254,7 +256,8 @@ func (e *awsEnv) newFIFOWithDeadLetter(
 	return q, dead, before, after, err
 }
 
-// checkDLQKeepsGroup: SQS moves a message of a FIFO queue with its group, body and attributes, and the group goes on.
+// checkDLQKeepsGroup verifies that a FIFO message keeps its group ID and attributes when SQS dead-letters it, and that
+// its group is then unblocked.
 func checkDLQKeepsGroup(ctx context.Context, w *awsEnv) error {
 	q, _, _, after, err := w.newFIFOWithDeadLetter(ctx, "d1")
 	if err != nil {
@@ -271,7 +274,8 @@ func checkDLQKeepsGroup(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// checkDLQReplacesDedupID: in the dead-letter queue, the message's id takes the place of its deduplication id.
+// checkDLQReplacesDedupID verifies that when SQS dead-letters a message, it replaces the deduplication ID with the
+// message ID.
 func checkDLQReplacesDedupID(ctx context.Context, w *awsEnv) error {
 	_, _, before, after, err := w.newFIFOWithDeadLetter(ctx, "d1")
 	if err != nil {
@@ -285,7 +289,8 @@ func checkDLQReplacesDedupID(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkFIFORedrive: a redrive moves it back with its group, and is not taken for a duplicate of the first sending.
+// checkFIFORedrive verifies that a redriven message keeps its group ID and is not dropped as a duplicate of the
+// original.
 func checkFIFORedrive(ctx context.Context, w *awsEnv) error {
 	q, dead, _, after, err := w.newFIFOWithDeadLetter(ctx, "d1")
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// harness is a server in the process, and an environment of its clients.
+// harness holds an in-process AWS emulator and clients connected to it.
 type harness struct {
 	*testing.T
 
@@ -42,13 +42,13 @@ func (h *harness) env() *awsEnv { return newAWSEnv(h.sqs, h.dynamo, "test-", fal
 
 type object = map[string]any
 
-// A breaker changes calls on their way to a server, and responses on their way back: so a server that is right becomes
-// one that is wrong in one way.
+// A breaker is an HTTP client that rewrites requests and responses, so that a correct server appears to have one
+// specific bug.
 type breaker struct {
 	base       aws.HTTPClient
-	call       string                                          // which it changes
-	onRequest  func(in object)                                 // the request
-	onResponse func(status int, out object, h http.Header) int // the response; gives the status
+	call       string                                          // name of the API call to modify
+	onRequest  func(in object)                                 // modifies the request
+	onResponse func(status int, out object, h http.Header) int // modifies the response and returns its status
 }
 
 // Do implements [aws.HTTPClient].
@@ -90,13 +90,13 @@ func (b *breaker) Do(r *http.Request) (*http.Response, error) {
 }
 
 func read(body io.ReadCloser) (object, error) {
-	defer func() { _ = body.Close() }() // it was only read
+	defer func() { _ = body.Close() }() // A close error doesn't matter after reading.
 	var o object
 	err := json.NewDecoder(body).Decode(&o)
 	return o, err
 }
 
-// envOf has the clients of a server that is broken.
+// envOf returns an environment whose clients reach a new emulator through b.
 func (b breaker) envOf(t *testing.T) *awsEnv {
 	t.Helper()
 	b.base = awstest.New().Client()
@@ -108,7 +108,7 @@ func (b breaker) envOf(t *testing.T) *awsEnv {
 	return newAWSEnv(s, dynamodb.NewFromConfig(cfg), "test-", true)
 }
 
-// found runs one check on a broken server.
+// found runs the check for f against the faulty server and returns its error.
 func (b breaker) found(t *testing.T, f awsFact) (err error) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -121,7 +121,7 @@ func (b breaker) found(t *testing.T, f awsFact) (err error) {
 	return err
 }
 
-// forget leaves a member of the request away.
+// forget removes the named fields from requests.
 func forget(call string, names ...string) breaker {
 	return breaker{call: call, onRequest: func(in object) {
 		for _, name := range names {
@@ -130,7 +130,7 @@ func forget(call string, names ...string) breaker {
 	}}
 }
 
-// setting puts a value in place of a member of the request, if that is there.
+// setting overwrites the named request field if it is present.
 func setting(call, name string, value any) breaker {
 	return breaker{call: call, onRequest: func(in object) {
 		if _, ok := in[name]; ok {
@@ -139,7 +139,7 @@ func setting(call, name string, value any) breaker {
 	}}
 }
 
-// accepting turns rejections into successes.
+// accepting replaces error responses with a successful response whose body is out.
 func accepting(call string, out object) breaker {
 	return breaker{call: call, onResponse: func(status int, got object, _ http.Header) int {
 		if status != http.StatusOK {
@@ -150,7 +150,7 @@ func accepting(call string, out object) breaker {
 	}}
 }
 
-// telling changes the responses of calls that were made.
+// telling applies change to successful responses.
 func telling(call string, change func(out object)) breaker {
 	return breaker{call: call, onResponse: func(status int, out object, _ http.Header) int {
 		if status == http.StatusOK {
@@ -160,7 +160,7 @@ func telling(call string, change func(out object)) breaker {
 	}}
 }
 
-// rejectingWith changes rejections.
+// rejectingWith applies change to error responses.
 func rejectingWith(call string, change func(out object, h http.Header)) breaker {
 	return breaker{call: call, onResponse: func(status int, out object, h http.Header) int {
 		if status != http.StatusOK {
@@ -170,7 +170,7 @@ func rejectingWith(call string, change func(out object, h http.Header)) breaker 
 	}}
 }
 
-// coded gives rejections another code.
+// coded replaces the error code in error responses.
 func coded(call, code string) breaker {
 	return rejectingWith(call, func(out object, h http.Header) {
 		out["__type"] = code
@@ -178,7 +178,7 @@ func coded(call, code string) breaker {
 	})
 }
 
-// eachMessage changes the messages of receives.
+// eachMessage applies change to every received message.
 func eachMessage(change func(m object)) breaker {
 	return telling("ReceiveMessage", func(out object) {
 		for _, m := range list(out["Messages"]) {
@@ -187,7 +187,7 @@ func eachMessage(change func(m object)) breaker {
 	})
 }
 
-// systemAttribute changes one of each message.
+// systemAttribute overwrites a system attribute on every received message.
 func systemAttribute(name, value string) breaker {
 	return eachMessage(func(m object) {
 		if a, ok := m["Attributes"].(object); ok {

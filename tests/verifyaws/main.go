@@ -26,7 +26,7 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // a second interrupt ends the clean-up too
+	context.AfterFunc(ctx, stop) // Let a second interrupt abort the cleanup.
 	err := run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
 	stop()
 	switch {
@@ -83,13 +83,13 @@ func askToProceed(stdin io.Reader, stdout io.Writer) bool {
 	return strings.EqualFold(strings.TrimSpace(line), "yes")
 }
 
-// A factsToCheck lists the facts to check, and those that the server is known to fail.
+// factsToCheck lists the facts to check, and which of them are known not to hold on the server.
 type factsToCheck struct {
 	facts            []awsFact
 	expectedFailures knownFailures
 }
 
-// runChecksAndCleanUp runs the checks and cleans up in any case.
+// runChecksAndCleanUp runs the checks and then cleans up, even if they fail or are interrupted.
 func runChecksAndCleanUp(
 	ctx context.Context, o options, p factsToCheck, s *sqs.Client, d *dynamodb.Client, stdout io.Writer,
 ) error {
@@ -114,7 +114,8 @@ func runChecksAndCleanUp(
 	return nil
 }
 
-// cleanUpUnlessKept goes on after an interrupt, for a bounded time.
+// cleanUpUnlessKept deletes the run's resources unless keep is set. It runs for up to cleanupTimeout, even if ctx has
+// been canceled.
 func (e *awsEnv) cleanUpUnlessKept(ctx context.Context, keep bool, stdout io.Writer) error {
 	if keep {
 		fmt.Fprintf(stdout, "Kept: everything whose name begins with %s\n", e.prefix)
@@ -152,7 +153,7 @@ func parseFlags(args []string, stderr io.Writer) (options, error) {
 	return o, o.validate()
 }
 
-// prefixPattern leaves room in a queue's name of at most 80 characters.
+// prefixPattern limits the prefix so that generated queue names fit within the SQS limit of 80 characters.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_CreateQueue.html
 const prefixPattern = `^[A-Za-z0-9_-]{1,40}$`
 
@@ -178,7 +179,7 @@ func (o options) awsConfig(ctx context.Context) (aws.Config, error) {
 	if o.region != "" {
 		load = append(load, config.WithRegion(o.region))
 	}
-	if !o.isRealAWS() { // outside EC2, looking for an instance role takes seconds
+	if !o.isRealAWS() { // Outside EC2, looking for an instance role takes several seconds.
 		load = append(load, config.WithEC2IMDSClientEnableState(imds.ClientDisabled))
 	}
 	cfg, err := config.LoadDefaultConfig(ctx, load...)
@@ -198,11 +199,11 @@ func (o options) awsConfig(ctx context.Context) (aws.Config, error) {
 	return cfg, nil
 }
 
-// maxTries is the number of tries for each call. A new account is throttled when it creates many queues at once.
+// maxTries is the maximum number of attempts per call. New accounts get throttled when they create many queues at once.
 const maxTries = 6
 
-// clients sets the flag's endpoint on each client, because AWS_ENDPOINT_URL_SQS would override it in the configuration.
-// They use the same HTTP clients as the adapter and the store.
+// clients returns SQS and DynamoDB clients that use the same HTTP client as the adapter and the store. The -endpoint
+// flag is applied to each client rather than to cfg, where AWS_ENDPOINT_URL_SQS would override it.
 func (o options) clients(cfg aws.Config) (*sqs.Client, *dynamodb.Client) {
 	s := sqs.NewFromConfig(cfg, func(client *sqs.Options) {
 		client.HTTPClient = awsclient.NewBufferingHTTPClient(client.HTTPClient)
@@ -224,8 +225,8 @@ func (o options) clients(cfg aws.Config) (*sqs.Client, *dynamodb.Client) {
 // reachTimeout keeps a dead endpoint from hanging the run.
 const reachTimeout = 20 * time.Second
 
-// checkReachable asks both services for a missing resource before anything is created. That way a wrong endpoint, bad
-// credentials or missing permissions are reported once, not by every check.
+// checkReachable probes both services by looking up a nonexistent resource before anything is created. That way, a
+// wrong endpoint, bad credentials or missing permissions are reported once rather than by every check.
 func (e *awsEnv) checkReachable(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()

@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// bubble runs a test on fake time.
+// bubble runs f as a parallel test in a synctest bubble, which has a fake clock.
 func bubble(t *testing.T, f func(h *harness)) {
 	t.Helper()
 	t.Parallel()
@@ -31,7 +31,7 @@ func (h *harness) verify(ctx context.Context, p factsToCheck) (out string, err e
 	return buf.String(), err
 }
 
-// left finds what a run left behind.
+// left returns the number of queues and tables that still exist.
 func (h *harness) left() int {
 	h.Helper()
 	ctx := context.WithoutCancel(h.Context())
@@ -46,7 +46,7 @@ func (h *harness) left() int {
 	return len(queues.QueueUrls) + len(tables.TableNames)
 }
 
-// making is a fact whose check makes a queue and then does more.
+// making returns a fact whose check creates a queue and then calls the given function.
 func making(more checkFunc) awsFact {
 	return awsFact{id: "A1", name: "making", check: func(ctx context.Context, w *awsEnv) error {
 		if _, err := w.newQueue(ctx); err != nil {
@@ -106,8 +106,7 @@ func TestAnInterruptLeavesNothing(t *testing.T) {
 	})
 }
 
-// TestWhatWasMadeWithoutAResponseIsDeleted: the name is known before the call, so that a lost response leaves nothing
-// behind.
+// A resource's name is recorded before the call that creates it, so it is cleaned up even if the response is lost.
 func TestWhatWasMadeWithoutAResponseIsDeleted(t *testing.T) {
 	bubble(t, func(h *harness) {
 		for _, call := range []string{"CreateQueue", "CreateTable"} {
@@ -196,7 +195,7 @@ func TestCommandLine(t *testing.T) {
 	}
 }
 
-// TestNothingIsMadeWithoutConsent takes the program's whole way to a server. Not parallel: it sets the environment.
+// This test runs the whole command against a local server. It is not parallel because it sets environment variables.
 func TestNothingIsMadeWithoutConsent(t *testing.T) {
 	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
 	h := newHarness(t)

@@ -210,7 +210,7 @@ func queueMutants() []mutant {
 	}
 }
 
-// otherIDs gives each message a deduplication id of its own.
+// otherIDs gives each message a unique deduplication ID.
 func otherIDs() func(in object) {
 	id := "x"
 	return func(in object) {
@@ -221,7 +221,7 @@ func otherIDs() func(in object) {
 	}
 }
 
-// newTimes gives each receive another SentTimestamp.
+// newTimes gives each received message a different SentTimestamp.
 func newTimes() func(int, object, http.Header) int {
 	n := "1"
 	return func(status int, out object, _ http.Header) int {
@@ -233,7 +233,7 @@ func newTimes() func(int, object, http.Header) int {
 	}
 }
 
-// falling lets sequence numbers fall.
+// falling gives received messages decreasing sequence numbers.
 func falling() func(int, object, http.Header) int {
 	n := "99999999999999999999"
 	return func(status int, out object, _ http.Header) int {

@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
-// mutant is a way in which a server could be wrong, and the checks that must see it.
+// mutant describes a simulated server bug and lists the checks that must detect it.
 type mutant struct {
 	what string
 	breaker
@@ -166,7 +166,7 @@ func invalidParameter(_ int, out object, h http.Header) int {
 	return http.StatusBadRequest
 }
 
-// TestEveryCheckSeesAServerThatIsWrong: a check that finds nothing on a broken server proves nothing on AWS.
+// Every check must fail on at least one faulty server. Otherwise, passing on AWS would prove nothing.
 func TestEveryCheckSeesAServerThatIsWrong(t *testing.T) {
 	basetest.SkipUnlessLong(t)
 	t.Parallel()
@@ -199,7 +199,7 @@ func TestEveryCheckSeesAServerThatIsWrong(t *testing.T) {
 	}
 }
 
-// manyMutants break the calls that read, write or count many items or messages.
+// manyMutants returns the mutants for calls that read, write or count multiple items or messages.
 func manyMutants() []mutant {
 	noNextPage := func(out object) { delete(out, "LastEvaluatedKey") }
 	scans := []string{"scan-in-segments", "page-of-a-megabyte"}

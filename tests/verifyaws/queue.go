@@ -19,12 +19,12 @@ type scratchQueue struct {
 	fifo      bool
 }
 
-// newQueue creates a standard queue with attributes given as names and values in turn.
+// newQueue creates a standard queue. The attributes are alternating names and values.
 func (e *awsEnv) newQueue(ctx context.Context, attributes ...string) (*scratchQueue, error) {
 	return e.createQueue(ctx, &scratchQueue{w: e, name: e.uniqueName()}, attributes)
 }
 
-// newFIFOQueue creates a FIFO queue.
+// newFIFOQueue is like newQueue, but creates a FIFO queue.
 func (e *awsEnv) newFIFOQueue(ctx context.Context, attributes ...string) (*scratchQueue, error) {
 	return e.createQueue(ctx, &scratchQueue{w: e, name: e.uniqueName() + ".fifo", fifo: true},
 		append(attributes, "FifoQueue", "true"))
@@ -59,7 +59,7 @@ func withMessageGroup(name string, dedup ...string) func(*sqs.SendMessageInput) 
 	}
 }
 
-// send returns the message's id.
+// send sends a message and returns its ID.
 func (q *scratchQueue) send(
 	ctx context.Context, body string, with ...func(*sqs.SendMessageInput),
 ) (id string, err error) {
@@ -77,7 +77,7 @@ func (q *scratchQueue) send(
 	return aws.ToString(out.MessageId), nil
 }
 
-// poll receives as the adapter does, with all attributes and an explicit visibility timeout.
+// poll receives messages the way the adapter does, with all attributes and an explicit visibility timeout.
 func (q *scratchQueue) poll(ctx context.Context, most, visibility, wait int32) ([]types.Message, error) {
 	out, err := q.w.sqs.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
 		QueueUrl: &q.url, MaxNumberOfMessages: most, VisibilityTimeout: visibility, WaitTimeSeconds: wait,
@@ -90,10 +90,10 @@ func (q *scratchQueue) poll(ctx context.Context, most, visibility, wait int32) (
 	return out.Messages, nil
 }
 
-// pollTime is how many seconds a message may take to come.
+// pollTime is how long to wait for a message, in seconds.
 const pollTime = 20
 
-// receiveOne receives a message and hides it for some seconds.
+// receiveOne receives one message with the given visibility timeout in seconds.
 func (q *scratchQueue) receiveOne(ctx context.Context, visibility int32) (types.Message, error) {
 	ms, err := q.poll(ctx, 1, visibility, pollTime)
 	if err != nil {
@@ -105,14 +105,14 @@ func (q *scratchQueue) receiveOne(ctx context.Context, visibility int32) (types.
 	return ms[0], nil
 }
 
-// receiveSeveral receives until it has n messages.
+// receiveSeveral polls until it has received n messages.
 func (q *scratchQueue) receiveSeveral(ctx context.Context, n int, visibility int32) ([]types.Message, error) {
 	var got []types.Message
 	for end := time.Now().Add(pollTime * time.Second); len(got) < n; {
 		if time.Now().After(end) {
 			return got, factDisprovedf("%d of %d messages came within %d s", len(got), n, pollTime)
 		}
-		ms, err := q.poll(ctx, int32(min(n-len(got), 10)), visibility, 2) //nolint:gosec // at most ten
+		ms, err := q.poll(ctx, int32(min(n-len(got), 10)), visibility, 2) //nolint:gosec // capped at 10
 		if err != nil {
 			return got, err
 		}
@@ -121,7 +121,7 @@ func (q *scratchQueue) receiveSeveral(ctx context.Context, n int, visibility int
 	return got, nil
 }
 
-// wantNoMessage checks that no message comes for some seconds.
+// wantNoMessage checks that no message arrives within wait seconds.
 func (q *scratchQueue) wantNoMessage(ctx context.Context, what string, wait int32) error {
 	ms, err := q.poll(ctx, 10, 30, wait)
 	if err == nil && len(ms) > 0 {
@@ -153,7 +153,7 @@ func (q *scratchQueue) attributes(ctx context.Context) (map[string]string, error
 	return out.Attributes, nil
 }
 
-// newQueueWithDLQ creates a queue with a dead-letter queue that takes a message at its second receive.
+// newQueueWithDLQ creates a queue with a dead-letter queue and a maxReceiveCount of 1.
 func (e *awsEnv) newQueueWithDLQ(
 	ctx context.Context, create func(context.Context, ...string) (*scratchQueue, error),
 ) (q, dead *scratchQueue, err error) {
@@ -207,7 +207,7 @@ func sentAt(m types.Message) (int64, error) {
 	return ms, nil
 }
 
-// messageBodies returns the bodies of messages, in their order.
+// messageBodies returns the bodies of ms, in order.
 func messageBodies(ms []types.Message) (list []string) {
 	for _, m := range ms {
 		list = append(list, aws.ToString(m.Body))
@@ -228,7 +228,7 @@ func wantSuccessOrHandleExpired(what string, err error) error {
 	return err
 }
 
-// wantHandleExpired is like wantSuccessOrHandleExpired, but accepts no success.
+// wantHandleExpired is like wantSuccessOrHandleExpired, but requires the call to fail.
 func wantHandleExpired(what string, err error) error {
 	if err == nil {
 		return factDisprovedf("%s was accepted", what)

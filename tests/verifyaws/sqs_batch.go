@@ -12,7 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// deleteBatch numbers its entries.
+// deleteBatch deletes ms in one batch and returns the failed entries. Each entry's ID is its index in ms.
 func (q *scratchQueue) deleteBatch(ctx context.Context, ms ...sqsMessage) ([]types.BatchResultErrorEntry, error) {
 	in := &sqs.DeleteMessageBatchInput{QueueUrl: &q.url}
 	for i, m := range ms {
@@ -31,8 +31,8 @@ func (q *scratchQueue) deleteBatch(ctx context.Context, ms ...sqsMessage) ([]typ
 	return out.Failed, nil
 }
 
-// checkPartialDeleteBatch: a batch of deletes gets one result per entry id.
-// A bad handle fails alone, as the sender's fault.
+// checkPartialDeleteBatch verifies that a batch delete returns one result per entry. An invalid receipt handle fails
+// only its own entry, with SenderFault set.
 func checkPartialDeleteBatch(ctx context.Context, w *awsEnv) error {
 	q, m, err := w.newQueueWithInFlightMessage(ctx, 30)
 	if err != nil {
@@ -53,7 +53,7 @@ func wantOneFailedEntry(failed []types.BatchResultErrorEntry) error {
 	return nil
 }
 
-// checkPartialVisibilityBatch: a batch of visibility changes also gets one result per entry.
+// checkPartialVisibilityBatch verifies that a batch of visibility changes returns one result per entry.
 func checkPartialVisibilityBatch(ctx context.Context, w *awsEnv) error {
 	q, m, err := w.newQueueWithInFlightMessage(ctx, 60)
 	if err != nil {
@@ -76,7 +76,7 @@ func checkPartialVisibilityBatch(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// checkBatchLimits: a batch has at most ten entries, with ids that differ.
+// checkBatchLimits verifies that a batch is limited to ten entries, which must have distinct IDs.
 func checkBatchLimits(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -100,7 +100,7 @@ func checkBatchLimits(ctx context.Context, w *awsEnv) error {
 	return wantErrorCode("a batch with one id twice", err, "BatchEntryIdsNotDistinct")
 }
 
-// sendBatch numbers its entries, and gives each message its number as the attribute "entry".
+// sendBatch sends the bodies in one batch. Each message's index serves as both its entry ID and its "entry" attribute.
 func (q *scratchQueue) sendBatch(ctx context.Context, bodies []string) (*sqs.SendMessageBatchOutput, error) {
 	in := &sqs.SendMessageBatchInput{QueueUrl: &q.url}
 	for i, body := range bodies {
@@ -113,7 +113,8 @@ func (q *scratchQueue) sendBatch(ctx context.Context, bodies []string) (*sqs.Sen
 	return q.w.sqs.SendMessageBatch(ctx, in)
 }
 
-// checkSendBatch: a batch confirms each of ten entries by its id, and each message arrives with its own attributes.
+// checkSendBatch verifies that a batch send confirms all ten entries by ID, and that each message arrives with its own
+// attributes.
 func checkSendBatch(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -143,7 +144,8 @@ func checkSendBatch(ctx context.Context, w *awsEnv) error {
 	return wantSameElements("the queue", messageBodies(ms), digits)
 }
 
-// checkBatchPayloadLimit: a batch of more than 1 MiB fails as a whole, although each of its messages would fit.
+// checkBatchPayloadLimit verifies that a batch larger than 1 MiB is rejected entirely, even if each message is within
+// the size limit.
 func checkBatchPayloadLimit(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -156,10 +158,10 @@ func checkBatchPayloadLimit(ctx context.Context, w *awsEnv) error {
 	return q.wantNoMessage(ctx, "after a rejected batch", 2)
 }
 
-// countTimeout is how long to wait for a queue's counts. AWS documents that they may lag by a minute.
+// countTimeout is how long to wait for a queue's message counts to update. AWS documents that they may lag by a minute.
 const countTimeout = 75 * time.Second
 
-// checkMessageCounts: a queue counts its visible, in-flight and delayed messages separately.
+// checkMessageCounts verifies that a queue counts its visible, in-flight and delayed messages separately.
 func checkMessageCounts(ctx context.Context, w *awsEnv) error {
 	q, _, err := w.newQueueWithInFlightMessage(ctx, 600)
 	if err != nil {

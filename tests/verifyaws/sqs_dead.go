@@ -14,8 +14,8 @@ func getQueueURLInput(name, account string) *sqs.GetQueueUrlInput {
 	return &sqs.GetQueueUrlInput{QueueName: &name, QueueOwnerAWSAccountId: &account}
 }
 
-// checkRedrivePolicy: a queue tells its redrive policy as JSON,
-// with the target's ARN and the count as a number or as text.
+// checkRedrivePolicy verifies that a queue reports its redrive policy as JSON containing the target ARN and
+// maxReceiveCount, which may be a number or a string.
 func checkRedrivePolicy(ctx context.Context, w *awsEnv) error {
 	q, dead, err := w.newQueueWithDLQ(ctx, w.newQueue)
 	if err != nil {
@@ -42,7 +42,8 @@ func checkRedrivePolicy(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkDLQKeepsMessage: SQS moves a message once it was received more often than allowed, with body and attributes.
+// checkDLQKeepsMessage verifies that SQS dead-letters a message that exceeds maxReceiveCount, preserving its body and
+// attributes.
 func checkDLQKeepsMessage(ctx context.Context, w *awsEnv) error {
 	q, dead, err := w.newQueueWithDLQ(ctx, w.newQueue)
 	if err != nil {
@@ -62,7 +63,7 @@ func checkDLQKeepsMessage(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkDLQKeepsSentTimestamp: on standard queues a moved message keeps its SentTimestamp.
+// checkDLQKeepsSentTimestamp verifies that a message dead-lettered from a standard queue keeps its SentTimestamp.
 func checkDLQKeepsSentTimestamp(ctx context.Context, w *awsEnv) error {
 	q, dead, err := w.newQueueWithDLQ(ctx, w.newQueue)
 	if err != nil {
@@ -89,7 +90,7 @@ func checkDLQKeepsSentTimestamp(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// redriveAndReceive moves what is in the dead-letter queue back, and gives the message as it comes to the queue again.
+// redriveAndReceive redrives the dead-letter queue and returns the first message that arrives back in q.
 func (q *scratchQueue) redriveAndReceive(ctx context.Context, dead *scratchQueue) (sqsMessage, error) {
 	attrs, err := dead.attributes(ctx)
 	if err != nil {
@@ -99,7 +100,7 @@ func (q *scratchQueue) redriveAndReceive(ctx context.Context, dead *scratchQueue
 	if _, err := q.w.sqs.StartMessageMoveTask(ctx, move); err != nil {
 		return sqsMessage{}, err
 	}
-	for range 3 { // on AWS a move begins after some seconds
+	for range 3 { // On AWS, a move task takes several seconds to start.
 		ms, err := q.poll(ctx, 1, 30, pollTime)
 		if err != nil || len(ms) > 0 {
 			return firstMessageOrZero(ms), err
@@ -115,7 +116,7 @@ func firstMessageOrZero(ms []sqsMessage) sqsMessage {
 	return ms[0]
 }
 
-// checkRedriveAssignsNewID: a redriven message gets a new id and SentTimestamp, and keeps its body and attributes.
+// checkRedriveAssignsNewID verifies that a redriven message gets a new ID and SentTimestamp, but keeps its attributes.
 func checkRedriveAssignsNewID(ctx context.Context, w *awsEnv) error {
 	q, dead, err := w.newQueueWithDLQ(ctx, w.newQueue)
 	if err != nil {
@@ -156,7 +157,7 @@ func checkRedriveAssignsNewID(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkDLQTypeMustMatch: the dead-letter queue of a standard queue cannot be a FIFO queue.
+// checkDLQTypeMustMatch verifies that a standard queue cannot have a FIFO dead-letter queue.
 func checkDLQTypeMustMatch(ctx context.Context, w *awsEnv) error {
 	dead, err := w.newFIFOQueue(ctx)
 	if err != nil {

@@ -10,10 +10,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// maxMessageBytes is how many bytes a message has at most.
+// maxMessageBytes is the maximum size of an SQS message.
 const maxMessageBytes = 1 << 20
 
-// checkMaxMessageSize: a message of 1,048,576 bytes is taken, and of one more is rejected.
+// checkMaxMessageSize verifies that the size limit for a message is exactly 1,048,576 bytes.
 func checkMaxMessageSize(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -28,7 +28,7 @@ func checkMaxMessageSize(ctx context.Context, w *awsEnv) error {
 	return wantErrorCode("a message of 1 MiB and a byte", err, "InvalidParameterValue")
 }
 
-// checkAttributesCountTowardSize: name, type and value of an attribute count towards the size of a message.
+// checkAttributesCountTowardSize verifies that an attribute's name, type and value count toward the message size.
 func checkAttributesCountTowardSize(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx, "MaximumMessageSize", "1024")
 	if err != nil {
@@ -45,7 +45,7 @@ func checkAttributesCountTowardSize(ctx context.Context, w *awsEnv) error {
 	return wantErrorCode("a message that is a byte too large with its attribute", err, "InvalidParameterValue")
 }
 
-// checkMaxAttributes: a message has ten attributes at most.
+// checkMaxAttributes verifies that a message is limited to ten attributes.
 func checkMaxAttributes(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -65,7 +65,7 @@ func checkMaxAttributes(ctx context.Context, w *awsEnv) error {
 	return wantErrorCode("a message with 11 attributes", err, "InvalidParameterValue")
 }
 
-// checkEmptyMessageRejected: neither a body nor the value of an attribute may be empty.
+// checkEmptyMessageRejected verifies that SQS rejects empty bodies and empty attribute values.
 func checkEmptyMessageRejected(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -79,7 +79,7 @@ func checkEmptyMessageRejected(ctx context.Context, w *awsEnv) error {
 	return wantErrorCode("an attribute with an empty value", err, "InvalidParameterValue")
 }
 
-// checkAllowedCharacters: the characters of XML are taken in body and attributes, and no others.
+// checkAllowedCharacters verifies that bodies and attributes may contain only characters that are valid in XML.
 func checkAllowedCharacters(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -105,8 +105,9 @@ func checkAllowedCharacters(ctx context.Context, w *awsEnv) error {
 	return errors.Join(errs...)
 }
 
-// checkQueueURLFromARN: the last two of the ARN's six parts are the account and the name, which lead back to the URL.
-// On AWS the URL's host names the region. Two queues of an account and a region differ only in the name.
+// checkQueueURLFromARN verifies that a queue's URL can be looked up from its account and name, which are the last two
+// of the ARN's six parts. It also verifies that on AWS the URL's host includes the region, and that the URLs of two
+// queues in the same account and region differ only in the queue name.
 func checkQueueURLFromARN(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {

@@ -19,7 +19,8 @@ func stringMessageAttribute(v string) types.MessageAttributeValue {
 	return types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &v}
 }
 
-// checkOnlyRequestedAttributes: attributes come only if they are asked for; All brings every one.
+// checkOnlyRequestedAttributes verifies that attributes are returned only on request, and that "All" returns all of
+// them.
 func checkOnlyRequestedAttributes(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -57,7 +58,7 @@ func checkOnlyRequestedAttributes(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkMessageRoundTrip: body and attributes come as they were sent, with their types and custom labels.
+// checkMessageRoundTrip verifies that the body and attributes arrive unchanged, including data types and custom labels.
 func checkMessageRoundTrip(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -95,8 +96,8 @@ func checkMessageRoundTrip(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkRedeliveryKeepsID: a redelivery keeps the id and SentTimestamp, raises the receive count by one,
-// and has a new handle.
+// checkRedeliveryKeepsID verifies that a redelivered message has the same ID and SentTimestamp, an incremented receive
+// count, and a new receipt handle.
 func checkRedeliveryKeepsID(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -130,7 +131,7 @@ func checkRedeliveryKeepsID(ctx context.Context, w *awsEnv) error {
 		if err := q.changeVisibility(ctx, m, 0); err != nil {
 			return err
 		}
-		if err := sleepContext(ctx, time.Second); err != nil { // so that a stamp of the delivery would differ
+		if err := sleepContext(ctx, time.Second); err != nil { // Ensure that a per-delivery timestamp would differ.
 			return err
 		}
 	}
@@ -142,7 +143,8 @@ func checkRedeliveryKeepsID(ctx context.Context, w *awsEnv) error {
 
 const trace = "Root=1-5759e988-bd862e3fe1be46a994272793;Parent=53995c3f42cd8ad8;Sampled=1"
 
-// checkTraceHeader: AWSTraceHeader is sent and received as a system attribute and takes no room in the message.
+// checkTraceHeader verifies that AWSTraceHeader is sent and received as a system attribute, and does not count toward
+// the message size.
 func checkTraceHeader(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx, "MaximumMessageSize", "1024")
 	if err != nil {
@@ -168,8 +170,8 @@ func checkTraceHeader(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// checkGroupOnStandardQueue: a standard queue accepts and returns a group id,
-// but does not block the group's other messages.
+// checkGroupOnStandardQueue verifies that a standard queue accepts and returns a group ID, but does not block the
+// group's other messages.
 func checkGroupOnStandardQueue(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -192,7 +194,7 @@ func checkGroupOnStandardQueue(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkLongPollWaits: a long poll of an empty queue returns, with nothing, when its time is over.
+// checkLongPollWaits verifies that a long poll on an empty queue blocks for its wait time and returns no messages.
 func checkLongPollWaits(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -208,7 +210,7 @@ func checkLongPollWaits(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkLongPollWakesOnSend: a long poll that waits returns when a message comes.
+// checkLongPollWakesOnSend verifies that a pending long poll returns when a message is sent.
 func checkLongPollWakesOnSend(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -236,7 +238,7 @@ func checkLongPollWakesOnSend(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkPollLimits: a poll waits 20 s and brings 10 messages at most.
+// checkPollLimits verifies that a poll is limited to a 20-second wait and 10 messages.
 func checkPollLimits(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -250,7 +252,7 @@ func checkPollLimits(ctx context.Context, w *awsEnv) error {
 	return wantErrorCode("a poll for 11 messages", err, "InvalidParameterValue", "ReadCountOutOfRange")
 }
 
-// checkMissingQueue: calls on a queue that does not exist say so by one of two codes.
+// checkMissingQueue verifies that a call on a nonexistent queue fails with QueueDoesNotExist or NonExistentQueue.
 func checkMissingQueue(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {

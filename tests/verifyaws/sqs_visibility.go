@@ -10,7 +10,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// newQueueWithInFlightMessage gives a queue and a message of it that is hidden for some seconds.
+// newQueueWithInFlightMessage creates a queue, sends a message, and receives it with the given visibility timeout in
+// seconds.
 func (e *awsEnv) newQueueWithInFlightMessage(ctx context.Context, visibility int32) (*scratchQueue, sqsMessage, error) {
 	q, err := e.newQueue(ctx)
 	if err != nil {
@@ -23,9 +24,10 @@ func (e *awsEnv) newQueueWithInFlightMessage(ctx context.Context, visibility int
 	return q, m, err
 }
 
-// checkReceiveVisibilityTimeout: a receive's visibility timeout overrides the queue's.
+// checkReceiveVisibilityTimeout verifies that the visibility timeout in a receive request overrides the queue's
+// default.
 func checkReceiveVisibilityTimeout(ctx context.Context, w *awsEnv) error {
-	q, _, err := w.newQueueWithInFlightMessage(ctx, 4) // a queue's own is 30 s
+	q, _, err := w.newQueueWithInFlightMessage(ctx, 4) // The queue's default is 30 s.
 	if err != nil {
 		return err
 	}
@@ -44,7 +46,8 @@ func checkReceiveVisibilityTimeout(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkChangeVisibility: a change of visibility counts from the call, and may prolong as well as shorten.
+// checkChangeVisibility verifies that ChangeMessageVisibility can extend the visibility timeout. The new timeout is
+// measured from the time of the call.
 func checkChangeVisibility(ctx context.Context, w *awsEnv) error {
 	q, m, err := w.newQueueWithInFlightMessage(ctx, 4)
 	if err != nil {
@@ -60,7 +63,7 @@ func checkChangeVisibility(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// checkZeroVisibility: a visibility of 0 makes a message receivable at once.
+// checkZeroVisibility verifies that setting the visibility timeout to 0 makes a message available immediately.
 func checkZeroVisibility(ctx context.Context, w *awsEnv) error {
 	q, m, err := w.newQueueWithInFlightMessage(ctx, 600)
 	if err != nil {
@@ -75,8 +78,8 @@ func checkZeroVisibility(ctx context.Context, w *awsEnv) error {
 
 const twelveHours = 43200
 
-// checkMaxTotalVisibility: an extension beyond 12 hours after the receive is rejected, and the message stays held.
-// Neither the code nor the text says that the handle has expired.
+// checkMaxTotalVisibility verifies that the visibility timeout cannot be extended beyond 12 hours after the receive.
+// The message must stay in flight, and neither the error's code nor its text may suggest an expired receipt handle.
 func checkMaxTotalVisibility(ctx context.Context, w *awsEnv) error {
 	q, m, err := w.newQueueWithInFlightMessage(ctx, 60)
 	if err != nil {
@@ -93,13 +96,14 @@ func checkMaxTotalVisibility(ctx context.Context, w *awsEnv) error {
 	if isHandleExpired(err) {
 		return factDisprovedf("the adapter would take the rejection for a lost message: %v", err)
 	}
-	if err := q.changeVisibility(ctx, m, twelveHours-60); err != nil { // what is left, and a margin
+	if err := q.changeVisibility(ctx, m, twelveHours-60); err != nil { // the remaining time, minus a margin
 		return factDisprovedf("after the rejection the message could not be hidden for less: %v", err)
 	}
 	return q.delete(ctx, m)
 }
 
-// checkMaxReceiveVisibility: more than 12 hours is rejected by a receive as well.
+// checkMaxReceiveVisibility verifies that both ChangeMessageVisibility and ReceiveMessage reject a visibility timeout
+// of more than 12 hours.
 func checkMaxReceiveVisibility(ctx context.Context, w *awsEnv) error {
 	q, m, err := w.newQueueWithInFlightMessage(ctx, 60)
 	if err != nil {
@@ -113,7 +117,7 @@ func checkMaxReceiveVisibility(ctx context.Context, w *awsEnv) error {
 	return wantErrorCode("a receive with a visibility of 43,201 s", err, "InvalidParameterValue")
 }
 
-// checkLongPollWakesOnExpiry: a long poll that waits returns when a hidden message becomes visible.
+// checkLongPollWakesOnExpiry verifies that a pending long poll returns when a message's visibility timeout expires.
 func checkLongPollWakesOnExpiry(ctx context.Context, w *awsEnv) error {
 	q, _, err := w.newQueueWithInFlightMessage(ctx, 3)
 	if err != nil {
@@ -129,7 +133,7 @@ func checkLongPollWakesOnExpiry(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkQueueAttributes: GetQueueAttributes gives the settings as they were made, as text.
+// checkQueueAttributes verifies that GetQueueAttributes returns the configured settings, or their defaults, as strings.
 func checkQueueAttributes(ctx context.Context, w *awsEnv) error {
 	want := map[string]string{
 		"VisibilityTimeout": "77", "MessageRetentionPeriod": "1209600", "MaximumMessageSize": "2048",
@@ -172,7 +176,7 @@ func checkQueueAttributes(ctx context.Context, w *awsEnv) error {
 
 type sqsMessage = types.Message
 
-// checkMalformedHandle: a malformed receipt handle is rejected as invalid.
+// checkMalformedHandle verifies that a malformed receipt handle is rejected as invalid.
 func checkMalformedHandle(ctx context.Context, w *awsEnv) error {
 	q, err := w.newQueue(ctx)
 	if err != nil {
@@ -186,7 +190,7 @@ func checkMalformedHandle(ctx context.Context, w *awsEnv) error {
 	return wantErrorCode("hiding with text that is no handle", q.changeVisibility(ctx, m, 10), "ReceiptHandleIsInvalid")
 }
 
-// checkDeleteTwice: deleting a message again succeeds.
+// checkDeleteTwice verifies that deleting an already deleted message succeeds.
 func checkDeleteTwice(ctx context.Context, w *awsEnv) error {
 	q, m, err := w.newQueueWithInFlightMessage(ctx, 30)
 	if err != nil {
@@ -206,7 +210,7 @@ func checkDeleteTwice(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
-// checkVisibilityAfterDelete: changing a deleted message's visibility is rejected because the handle has expired.
+// checkVisibilityAfterDelete verifies that changing a deleted message's visibility fails with an expired-handle error.
 func checkVisibilityAfterDelete(ctx context.Context, w *awsEnv) error {
 	q, m, err := w.newQueueWithInFlightMessage(ctx, 30)
 	if err != nil {
@@ -218,8 +222,8 @@ func checkVisibilityAfterDelete(ctx context.Context, w *awsEnv) error {
 	return wantHandleExpired("hiding a deleted message", q.changeVisibility(ctx, m, 10))
 }
 
-// checkVisibilityAfterExpiry: a visibility change between the timeout and the redelivery is either made or
-// rejected as expired.
+// checkVisibilityAfterExpiry verifies that a visibility change made after the timeout expires, but before redelivery,
+// is either accepted or rejected as expired.
 func checkVisibilityAfterExpiry(ctx context.Context, w *awsEnv) error {
 	q, m, err := w.newQueueWithInFlightMessage(ctx, 1)
 	if err != nil {
@@ -231,8 +235,8 @@ func checkVisibilityAfterExpiry(ctx context.Context, w *awsEnv) error {
 	return wantSuccessOrHandleExpired("hiding a message whose visibility has ended", q.changeVisibility(ctx, m, 10))
 }
 
-// checkDeleteAfterExpiry: on a standard queue, a delete between the visibility timeout and the redelivery either works
-// or is rejected as expired.
+// checkDeleteAfterExpiry verifies that on a standard queue, a delete made after the visibility timeout expires, but
+// before redelivery, either removes the message or is rejected as expired.
 func checkDeleteAfterExpiry(ctx context.Context, w *awsEnv) error {
 	q, m, err := w.newQueueWithInFlightMessage(ctx, 1)
 	if err != nil {
@@ -247,7 +251,8 @@ func checkDeleteAfterExpiry(ctx context.Context, w *awsEnv) error {
 	return q.wantNoMessage(ctx, "after it was deleted", 3)
 }
 
-// checkStaleHandle: after a redelivery, calls with the old handle are either accepted or rejected as expired.
+// checkStaleHandle verifies that after a redelivery, calls with the old receipt handle are either accepted or rejected
+// as expired.
 func checkStaleHandle(ctx context.Context, w *awsEnv) error {
 	q, older, err := w.newQueueWithInFlightMessage(ctx, 1)
 	if err != nil {
@@ -267,8 +272,8 @@ func checkStaleHandle(ctx context.Context, w *awsEnv) error {
 	return wantSuccessOrHandleExpired("deleting with the newest handle after that", q.delete(ctx, newer))
 }
 
-// isHandleExpired copies the rule in adapters/sqs/errors.go for an expired receipt handle. InvalidParameterValue also
-// covers errors that leave the message held, so the error's text decides.
+// isHandleExpired reports whether err indicates an expired receipt handle, mirroring adapters/sqs/errors.go. SQS also
+// returns InvalidParameterValue when the handle is still valid, so for that code the error text has to be inspected.
 func isHandleExpired(err error) bool {
 	switch errorCode(err) {
 	case "ReceiptHandleIsInvalid", "MessageNotInflight":

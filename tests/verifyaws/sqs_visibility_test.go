@@ -10,7 +10,7 @@ import (
 	contract "github.com/claimonce/claimonce/queue"
 )
 
-// TestSameRuleAsTheAdapter: the checks judge rejections by a copy of the adapter's rule, which must not fall behind it.
+// isHandleExpired duplicates the SQS adapter's error classification, so the two must stay in sync.
 func TestSameRuleAsTheAdapter(t *testing.T) {
 	t.Parallel()
 	for code, texts := range map[string][]string{

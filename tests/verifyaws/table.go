@@ -15,7 +15,7 @@ import (
 // scratchTable is the run's table, with the schema of store/dynamo.
 type scratchTable struct {
 	name  string
-	ready chan struct{} // closed when it can be used, or when it is clear that it cannot
+	ready chan struct{} // closed once the table is active or its creation has failed
 	err   error         // set before ready is closed
 }
 
@@ -56,7 +56,7 @@ func createTableInput(name string) *dynamodb.CreateTableInput {
 	}
 }
 
-// tableTimeout: a table with an index takes seconds to appear, on a bad day a minute.
+// tableTimeout is how long to wait for a new table and its index. They usually take seconds, but can take a minute.
 const tableTimeout = 90 * time.Second
 
 func (t *scratchTable) create(ctx context.Context, w *awsEnv) {
@@ -87,7 +87,7 @@ func (t *scratchTable) checkActive(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// awaitTableBeforeCheck makes a check wait for the table.
+// awaitTableBeforeCheck wraps c so that it first waits for the table to become active.
 func awaitTableBeforeCheck(c checkFunc) checkFunc {
 	return func(ctx context.Context, w *awsEnv) error {
 		select {
@@ -107,7 +107,7 @@ func (e *awsEnv) putItem(ctx context.Context, it dynamoItem) error {
 	return err
 }
 
-// putItemIf asks for the item that rejects the write, as the store does.
+// putItemIf performs a conditional put. Like the store, it requests the conflicting item if the condition fails.
 func (e *awsEnv) putItemIf(ctx context.Context, it dynamoItem, condition string, values dynamoItem) error {
 	in := &dynamodb.PutItemInput{
 		TableName: &e.table.name, Item: it, ConditionExpression: &condition,
@@ -130,8 +130,7 @@ func (e *awsEnv) getItem(ctx context.Context, id string) (dynamoItem, error) {
 	return out.Item, nil
 }
 
-// wantConditionFailed checks that a conditional write was rejected by its condition.
-// It returns the item that came with the rejection.
+// wantConditionFailed checks that err reports a failed condition, and returns the item included in the error.
 func wantConditionFailed(what string, err error) (dynamoItem, error) {
 	if err == nil {
 		return nil, factDisprovedf("%s was accepted", what)
@@ -143,7 +142,7 @@ func wantConditionFailed(what string, err error) (dynamoItem, error) {
 	return failed.Item, nil
 }
 
-// attrValue is a text or number of an item; "" if there is none.
+// attrValue returns the value of the named string or number attribute, or "" if there is none.
 func attrValue(it dynamoItem, name string) string {
 	switch v := it[name].(type) {
 	case *types.AttributeValueMemberS:
@@ -154,7 +153,7 @@ func attrValue(it dynamoItem, name string) string {
 	return ""
 }
 
-// checkDescribeTable: the description shows billing, keys, index and projection as they were asked for.
+// checkDescribeTable verifies that DescribeTable reports the requested billing mode, keys, index and projection.
 func checkDescribeTable(ctx context.Context, w *awsEnv) error {
 	out, err := w.dynamo.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &w.table.name})
 	if err != nil {
@@ -177,7 +176,7 @@ func checkDescribeTable(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkCreateTableTwice: creating an existing table fails with a distinct error.
+// checkCreateTableTwice verifies that creating a table that already exists fails with ResourceInUseException.
 func checkCreateTableTwice(ctx context.Context, w *awsEnv) error {
 	_, err := w.dynamo.CreateTable(ctx, createTableInput(w.table.name))
 	if _, ok := errors.AsType[*types.ResourceInUseException](err); ok {
@@ -186,7 +185,7 @@ func checkCreateTableTwice(ctx context.Context, w *awsEnv) error {
 	return wantErrorCode("a table of a name that is taken", err, "ResourceInUseException")
 }
 
-// checkMissingTable: calls on a table that does not exist fail with a typed error.
+// checkMissingTable verifies that calls on a nonexistent table fail with ResourceNotFoundException.
 func checkMissingTable(ctx context.Context, w *awsEnv) error {
 	name := w.uniqueName()
 	_, described := w.dynamo.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &name})
@@ -199,7 +198,8 @@ func checkMissingTable(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkDescribeTTL: TTL can be switched on for expires_at, and the description names the attribute at once.
+// checkDescribeTTL verifies that TTL can be enabled on expires_at, and that DescribeTimeToLive reports this
+// immediately.
 func checkDescribeTTL(ctx context.Context, w *awsEnv) error {
 	before, err := w.dynamo.DescribeTimeToLive(ctx, &dynamodb.DescribeTimeToLiveInput{TableName: &w.table.name})
 	if err != nil {
@@ -229,7 +229,7 @@ func checkDescribeTTL(ctx context.Context, w *awsEnv) error {
 	return nil
 }
 
-// checkExpiredItemReadable: an item whose time is over can be read and replaced until a background process deletes it.
+// checkExpiredItemReadable verifies that an expired item can still be read and replaced until TTL deletes it.
 func checkExpiredItemReadable(ctx context.Context, w *awsEnv) error {
 	id := w.uniqueName()
 	it := dynamoItem{
