@@ -14,7 +14,7 @@ func bogusCredentials() aws.CredentialsProvider {
 	return credentials.NewStaticCredentialsProvider("AKIAVERIFYAWSVERIFYA", "none", "")
 }
 
-var errAcceptsAnyCredentials = &skipError{"a server that is not AWS may take any credentials"}
+var errAcceptsAnyCredentials = &skipError{"an emulator may accept any credentials"}
 
 // checkDynamoBadCredentials verifies that DynamoDB rejects unknown credentials with an error code that the store
 // recognizes.

@@ -91,18 +91,18 @@ func checkFailedConditionReturnsItem(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got, want := slices.Sorted(maps.Keys(it)), slices.Sorted(maps.Keys(stored)); !slices.Equal(got, want) {
-		return factDisprovedf("the rejection brought the attributes %v, not %v", got, want)
+		return factDisprovedf("the failed condition returned attributes %v, want %v", got, want)
 	}
 	return nil
 }
 
 // checkFailedConditionOnMissingItem verifies that a failed condition returns no item if none is stored.
 func checkFailedConditionOnMissingItem(ctx context.Context, w *awsEnv) error {
-	it, err := wantConditionFailed("a write on a revision of an absent id",
+	it, err := wantConditionFailed("a write conditioned on the revision of a missing item",
 		w.putItemIf(ctx, dynamoItem{"id": stringAttr(w.uniqueName())}, "revision = :r",
 			dynamoItem{":r": stringAttr("r")}))
 	if err == nil && len(it) > 0 {
-		return factDisprovedf("the rejection brought the item %v", it)
+		return factDisprovedf("the failed condition returned item %v, want none", it)
 	}
 	return err
 }
@@ -120,7 +120,7 @@ func checkConsistentRead(ctx context.Context, w *awsEnv) error {
 			return err
 		}
 		if got := attrValue(it, "n"); got != want {
-			return factDisprovedf("a consistent read after write %s gave %q", want, got)
+			return factDisprovedf("a consistent read after write %s returned %q", want, got)
 		}
 	}
 	return nil
@@ -130,7 +130,7 @@ func checkConsistentRead(ctx context.Context, w *awsEnv) error {
 func checkGetMissingItem(ctx context.Context, w *awsEnv) error {
 	it, err := w.getItem(ctx, w.uniqueName())
 	if err == nil && len(it) > 0 {
-		return factDisprovedf("a read of an absent id gave %v", it)
+		return factDisprovedf("reading a missing item returned %v", it)
 	}
 	return err
 }
@@ -142,7 +142,7 @@ func checkMissingAttributeComparesFalse(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	for _, op := range []string{"=", "<=", ">=", "<", ">"} {
-		_, err := wantConditionFailed("a write on the condition that a missing attribute is "+op+" a number",
+		_, err := wantConditionFailed("a write with the condition that a missing attribute is "+op+" a number",
 			w.putItemIf(ctx, dynamoItem{"id": stringAttr(id)}, "expires_at "+op+" :t",
 				dynamoItem{":t": numberAttr("10")}))
 		if err != nil {
@@ -163,7 +163,7 @@ func checkNumericOrder(ctx context.Context, w *awsEnv) error {
 		_, e := wantConditionFailed("", err)
 		return errors.Join(e, factDisprovedf("9 <= 10 was false"))
 	}
-	_, err := wantConditionFailed("a write on the condition 9 <= 8",
+	_, err := wantConditionFailed("a write with the condition 9 <= 8",
 		w.putItemIf(ctx, it, "expires_at <= :t", dynamoItem{":t": numberAttr("8")}))
 	return err
 }
@@ -190,7 +190,7 @@ func checkClaimCondition(ctx context.Context, w *awsEnv) error {
 		},
 		{"an item without expiry", dynamoItem{"co_schema": numberAttr("1")}, false},
 		{
-			"an expired item of a newer schema",
+			"an expired item with a newer schema",
 			dynamoItem{"expires_at": numberAttr("1"), "co_schema": numberAttr("2")},
 			false,
 		},
@@ -233,7 +233,8 @@ func checkPutReplaces(ctx context.Context, w *awsEnv) error {
 	}
 	it, err := w.getItem(ctx, id)
 	if err == nil && len(it) != 2 {
-		return factDisprovedf("the item has %v", slices.Sorted(maps.Keys(it)))
+		return factDisprovedf("the replaced item has attributes %v, want only id and revision",
+			slices.Sorted(maps.Keys(it)))
 	}
 	return err
 }
@@ -248,12 +249,12 @@ func checkSDKRetrySeesOwnWrite(ctx context.Context, w *awsEnv) error {
 		ConditionExpression:                 aws.String(absentCondition),
 		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 	})
-	it, err := wantConditionFailed("the repeat of a write whose response was lost", err)
+	it, err := wantConditionFailed("the retry of a write whose response was lost", err)
 	if err != nil {
 		return err
 	}
 	if got := attrValue(it, "revision"); got != "own" {
-		return factDisprovedf("the repeat was rejected by the revision %q, not by its own", got)
+		return factDisprovedf("the rejected retry returned revision %q instead of its own", got)
 	}
 	return nil
 }
@@ -274,7 +275,7 @@ func checkDateHeader(ctx context.Context, w *awsEnv) error {
 	}
 	headers := rec.headers()
 	if len(headers) < 2 {
-		return fmt.Errorf("%d responses instead of 2", len(headers))
+		return fmt.Errorf("got %d responses, want 2", len(headers))
 	}
 	for i, h := range headers {
 		if err := wantCurrentDateHeader(h); err != nil {
@@ -299,7 +300,7 @@ func checkConditionalDelete(ctx context.Context, w *awsEnv) error {
 	if err := w.putItem(ctx, dynamoItem{"id": stringAttr(id), "revision": stringAttr("new")}); err != nil {
 		return err
 	}
-	if _, err := wantConditionFailed("a delete of another revision", deleteIf("old")); err != nil {
+	if _, err := wantConditionFailed("a delete with a stale revision", deleteIf("old")); err != nil {
 		return err
 	}
 	if err := deleteIf("new"); errorCode(err) == "ConditionalCheckFailedException" {

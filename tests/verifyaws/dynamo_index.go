@@ -61,7 +61,7 @@ func (e *awsEnv) wantIndexed(ctx context.Context, shard string, want ...string) 
 		got = append(got, attrValue(it, "id"))
 	}
 	if fmt.Sprint(got) != fmt.Sprint(want) {
-		return factDisprovedf("the index has %v, not %v", got, want)
+		return factDisprovedf("the index has %v, want %v", got, want)
 	}
 	return nil
 }
@@ -88,7 +88,7 @@ func checkKeysOnlyIndex(ctx context.Context, w *awsEnv) error {
 	err := eventually(ctx, indexTimeout, func() (err error) { // A later query may hit a lagging replica.
 		items, err = w.queryIndex(ctx, shard)
 		if err == nil && len(items) != len(want) {
-			return factDisprovedf("the index has %d items, not %d", len(items), len(want))
+			return factDisprovedf("the index has %d items, want %d", len(items), len(want))
 		}
 		return err
 	})
@@ -97,7 +97,7 @@ func checkKeysOnlyIndex(ctx context.Context, w *awsEnv) error {
 	}
 	for _, it := range items {
 		if len(it) != 3 || attrValue(it, attrShard) != shard || attrValue(it, attrAt) == "" {
-			return factDisprovedf("the index brought %v", it)
+			return factDisprovedf("the index returned %v, want only the three keys", it)
 		}
 	}
 	return nil
@@ -166,7 +166,7 @@ func (e *awsEnv) queryInPagesOfTwo(ctx context.Context, shard, from string) (ids
 			return nil, err
 		}
 		if len(out.Items) > 2 {
-			return nil, factDisprovedf("a page with the limit 2 has %d items", len(out.Items))
+			return nil, factDisprovedf("a page with a limit of 2 has %d items", len(out.Items))
 		}
 		for _, it := range out.Items {
 			ids = append(ids, attrValue(it, "id"))
@@ -177,7 +177,7 @@ func (e *awsEnv) queryInPagesOfTwo(ctx context.Context, shard, from string) (ids
 		}
 		in.ExclusiveStartKey = dynamoItem{"id": last["id"], attrShard: stringAttr(shard), attrAt: last[attrAt]}
 	}
-	return nil, factDisprovedf("the query had not ended after %d pages", maxPages)
+	return nil, factDisprovedf("the query did not finish within %d pages", maxPages)
 }
 
 // putTaggedItems writes n items with a unique tag, so that a scan can distinguish them from other checks' items.
@@ -217,7 +217,7 @@ func (e *awsEnv) scanAllPages(ctx context.Context, in *dynamodb.ScanInput) (ids 
 		}
 		pages++
 		if in.Limit != nil && out.ScannedCount > *in.Limit {
-			return nil, 0, factDisprovedf("a page with the limit %d read %d items", *in.Limit, out.ScannedCount)
+			return nil, 0, factDisprovedf("a page with a limit of %d read %d items", *in.Limit, out.ScannedCount)
 		}
 		for _, it := range out.Items {
 			if len(it) != 1 {
@@ -230,13 +230,13 @@ func (e *awsEnv) scanAllPages(ctx context.Context, in *dynamodb.ScanInput) (ids 
 		}
 		in.ExclusiveStartKey = dynamoItem{"id": out.LastEvaluatedKey["id"]}
 	}
-	return nil, 0, factDisprovedf("the scan had not ended after %d pages", maxPages)
+	return nil, 0, factDisprovedf("the scan did not finish within %d pages", maxPages)
 }
 
 // wantSameElements checks that got and want have the same elements, ignoring order.
 func wantSameElements(what string, got, want []string) error {
 	if !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
-		return factDisprovedf("%s returned %v, not %v", what, got, want)
+		return factDisprovedf("%s returned %v, want %v", what, got, want)
 	}
 	return nil
 }
@@ -278,7 +278,7 @@ func checkScanPageLimit(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if pages == 1 {
-		return factDisprovedf("one page read 1.5 MB")
+		return factDisprovedf("the scan read 1.5 MB in a single page")
 	}
 	return wantSameElements("the pages", got, want)
 }

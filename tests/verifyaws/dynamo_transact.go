@@ -40,7 +40,7 @@ func conditionalPutForClaim(id string) types.Put {
 // cancellationReasons extracts the reasons from the error of a transaction that should have been canceled.
 func cancellationReasons(err error) ([]types.CancellationReason, error) {
 	if err == nil {
-		return nil, factDisprovedf("a transaction with a condition that is false was accepted")
+		return nil, factDisprovedf("a transaction with a false condition was accepted")
 	}
 	c, ok := errors.AsType[*types.TransactionCanceledException](err)
 	if !ok {
@@ -62,14 +62,14 @@ func checkTxReasonOrder(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if len(reasons) != 2 {
-		return factDisprovedf("%d reasons for 2 actions", len(reasons))
+		return factDisprovedf("got %d cancellation reasons for 2 actions", len(reasons))
 	}
 	a, b := aws.ToString(reasons[0].Code), aws.ToString(reasons[1].Code)
 	if a != "None" || b != "ConditionalCheckFailed" {
-		return factDisprovedf("the reasons are %q and %q", a, b)
+		return factDisprovedf("got cancellation reasons %q and %q, want None and ConditionalCheckFailed", a, b)
 	}
 	if got := attrValue(reasons[1].Item, "revision"); got != "old" {
-		return factDisprovedf("the reason brought the item %v", reasons[1].Item)
+		return factDisprovedf("the cancellation reason contains %v, want the stored item", reasons[1].Item)
 	}
 	return nil
 }
@@ -86,7 +86,7 @@ func checkTxAtomic(ctx context.Context, w *awsEnv) error {
 	}
 	it, err := w.getItem(ctx, free)
 	if err == nil && len(it) > 0 {
-		return factDisprovedf("one of the actions of a canceled transaction was written")
+		return factDisprovedf("a canceled transaction was partially applied")
 	}
 	return err
 }
@@ -100,7 +100,7 @@ func checkTxTokenIdempotent(ctx context.Context, w *awsEnv) error {
 	}
 	if err := w.transactWrite(ctx, token, conditionalPutForClaim(id)); err != nil {
 		if _, e := cancellationReasons(err); e == nil {
-			return factDisprovedf("the repeat was canceled by its own first try")
+			return factDisprovedf("the retry was canceled because it conflicted with its own first attempt")
 		}
 		return err
 	}
@@ -113,7 +113,7 @@ func checkTxTokenMismatch(ctx context.Context, w *awsEnv) error {
 	if err := w.transactWrite(ctx, token, conditionalPutForClaim(w.uniqueName())); err != nil {
 		return err
 	}
-	return wantErrorCode("another transaction with the same token",
+	return wantErrorCode("a different transaction with the same token",
 		w.transactWrite(ctx, token, conditionalPutForClaim(w.uniqueName())), "IdempotentParameterMismatchException")
 }
 
@@ -153,11 +153,11 @@ func checkTxReasonPerAction(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if len(reasons) != len(puts) {
-		return factDisprovedf("%d actions were canceled with %d reasons", len(puts), len(reasons))
+		return factDisprovedf("a transaction with %d actions returned %d cancellation reasons", len(puts), len(reasons))
 	}
 	for i, r := range reasons {
 		if aws.ToString(r.Code) != "ConditionalCheckFailed" || attrValue(r.Item, "revision") != "old" {
-			return factDisprovedf("of three false conditions, reason %d is %q with the item %v",
+			return factDisprovedf("all three conditions are false, but reason %d is %q with item %v",
 				i, aws.ToString(r.Code), r.Item)
 		}
 	}
@@ -177,10 +177,10 @@ func checkTxWriteUnits(ctx context.Context, w *awsEnv) error {
 			return err
 		}
 		if len(out.ConsumedCapacity) != 1 {
-			return factDisprovedf("the response does not say what was billed: %v", out.ConsumedCapacity)
+			return factDisprovedf("the response does not report the consumed capacity: %v", out.ConsumedCapacity)
 		}
 		if got := aws.ToFloat64(out.ConsumedCapacity[0].CapacityUnits); got != want {
-			return factDisprovedf("a transaction that writes %d bytes was billed %g units, not %g", size, got, want)
+			return factDisprovedf("a transaction that writes %d bytes was billed %g units, want %g", size, got, want)
 		}
 	}
 	return nil
@@ -204,7 +204,7 @@ func checkTxItemTooLarge(ctx context.Context, w *awsEnv) error {
 		return e
 	}
 	if !strings.Contains(said, "maximum allowed size") {
-		return factDisprovedf("the text of the rejection is %q: the store looks for \"maximum allowed size\"", said)
+		return factDisprovedf("the error message is %q, but the store looks for \"maximum allowed size\"", said)
 	}
 	return nil
 }

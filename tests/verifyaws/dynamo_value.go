@@ -22,12 +22,12 @@ func wantCurrentDateHeader(h http.Header) error {
 	at, err := http.ParseTime(h.Get("Date"))
 	switch {
 	case err != nil:
-		return fmt.Errorf("has the Date %q", h.Get("Date"))
+		return fmt.Errorf("has an invalid Date header %q", h.Get("Date"))
 	case h.Get("Age") != "":
 		return fmt.Errorf("came from a cache: its Age is %q", h.Get("Age"))
 	}
 	if off := time.Since(at); off < -time.Minute || off > time.Minute {
-		return fmt.Errorf("has a Date that is %v from this machine's clock: one of the two is wrong",
+		return fmt.Errorf("has a Date header that differs from the local clock by %v: one of the clocks is wrong",
 			off.Round(time.Second))
 	}
 	return nil
@@ -66,7 +66,7 @@ func checkStringRoundTrip(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got, _ := it["v"].(*types.AttributeValueMemberB); got == nil || !bytes.Equal(got.Value, all) {
-		return factDisprovedf("bytes of every value came back as %v", it["v"])
+		return factDisprovedf("the bytes 0 to 255 came back as %v", it["v"])
 	}
 	id := w.uniqueName() + "/é😀\x01:é" // Unicode normalization would change the final, decomposed letter.
 	if err := w.putItem(ctx, dynamoItem{"id": stringAttr(id)}); err != nil {
@@ -82,8 +82,8 @@ func checkStringRoundTrip(ctx context.Context, w *awsEnv) error {
 func checkEmptyValues(ctx context.Context, w *awsEnv) error {
 	for name, v := range map[string]types.AttributeValue{
 		"text": stringAttr(""), "bytes": binaryAttr([]byte{}),
-		"a list":         &types.AttributeValueMemberL{Value: []types.AttributeValue{}},
-		"a map":          &types.AttributeValueMemberM{Value: dynamoItem{}},
+		"list":           &types.AttributeValueMemberL{Value: []types.AttributeValue{}},
+		"map":            &types.AttributeValueMemberM{Value: dynamoItem{}},
 		"bytes in a map": &types.AttributeValueMemberM{Value: dynamoItem{"body": binaryAttr([]byte{})}},
 	} {
 		it, err := w.wantItemRoundTrip(ctx, v)
@@ -91,7 +91,7 @@ func checkEmptyValues(ctx context.Context, w *awsEnv) error {
 			return fmt.Errorf("empty %s: %w", name, err)
 		}
 		if it["v"] == nil {
-			return factDisprovedf("empty %s came back as absent", name)
+			return factDisprovedf("empty %s was missing when read back", name)
 		}
 	}
 	return nil
@@ -135,7 +135,7 @@ func checkItemTooLarge(ctx context.Context, w *awsEnv) error {
 		return e
 	}
 	if !strings.Contains(err.Error(), "maximum allowed size") {
-		return factDisprovedf("the text of the rejection is %q: the store looks for \"maximum allowed size\"", err)
+		return factDisprovedf("the error message is %q, but the store looks for \"maximum allowed size\"", err)
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func checkWriteUnits(ctx context.Context, w *awsEnv) error {
 			return err
 		}
 		if got != c.want {
-			return factDisprovedf("a write of %d bytes was billed %g units, not %g", c.size, got, c.want)
+			return factDisprovedf("a write of %d bytes was billed %g units, want %g", c.size, got, c.want)
 		}
 	}
 	return nil
@@ -171,7 +171,7 @@ func checkListAndMapSizeOverhead(ctx context.Context, w *awsEnv) error {
 				return err
 			}
 			if got != want {
-				return factDisprovedf("an item with a %s, by the rules %d bytes, was billed %g units, not %g",
+				return factDisprovedf("an item with a %s and a total size of %d bytes was billed %g units, want %g",
 					kind, writeUnitBytes+over, got, want)
 			}
 		}
@@ -200,7 +200,7 @@ func (e *awsEnv) consumedWriteUnits(ctx context.Context, it dynamoItem) (float64
 		return 0, err
 	}
 	if out.ConsumedCapacity == nil {
-		return 0, factDisprovedf("the response does not say what was billed")
+		return 0, factDisprovedf("the response does not report the consumed capacity")
 	}
 	return aws.ToFloat64(out.ConsumedCapacity.CapacityUnits), nil
 }

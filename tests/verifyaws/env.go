@@ -119,7 +119,7 @@ func deleteResources(what string, names []string, remove func(string) error) err
 	if first == nil {
 		return nil
 	}
-	return fmt.Errorf("%s may be left: %w", strings.Join(left, ", "), first)
+	return fmt.Errorf("%s may not have been deleted: %w", strings.Join(left, ", "), first)
 }
 
 func (e *awsEnv) deleteQueue(ctx context.Context, name string) error {
@@ -157,7 +157,7 @@ func errorCode(err error) string {
 // wantErrorCode checks that a call failed with one of the codes.
 func wantErrorCode(what string, err error, codes ...string) error {
 	if err == nil {
-		return factDisprovedf("%s was accepted, instead of %s", what, strings.Join(codes, " or "))
+		return factDisprovedf("%s was accepted, want error %s", what, strings.Join(codes, " or "))
 	}
 	got := errorCode(err)
 	switch {
@@ -166,7 +166,7 @@ func wantErrorCode(what string, err error, codes ...string) error {
 	case got == "":
 		return err
 	}
-	return factDisprovedf("%s was rejected with %s, instead of %s", what, got, strings.Join(codes, " or "))
+	return factDisprovedf("%s was rejected with %s, want %s", what, got, strings.Join(codes, " or "))
 }
 
 // responseDropper drops the first response, simulating a connection that fails after the server handles the request.

@@ -91,7 +91,7 @@ func verdictFor(f awsFact, err error, reason string, listed bool) factVerdict {
 		v.evidence = err.Error()
 	case err == nil && listed && !strings.HasPrefix(reason, "sometimes "):
 		v.kind = unexpected
-		v.evidence = "take it off the list of known differences, where it says: " + reason
+		v.evidence = "remove it from the known differences, where it is listed as: " + reason
 	case err == nil:
 		v.kind = holds
 	case listed:
@@ -150,7 +150,7 @@ func checkFact(ctx context.Context, w *awsEnv, f awsFact, list knownFailures) fa
 	if f.check == nil {
 		return factVerdict{fact: f, kind: unchecked, evidence: f.noCheckReason}
 	}
-	tooSlow := fmt.Errorf("the check was not over after %v", checkTimeout)
+	tooSlow := fmt.Errorf("the check timed out after %v", checkTimeout)
 	limited, cancel := context.WithTimeoutCause(ctx, checkTimeout, tooSlow)
 	defer cancel()
 	reason, listed := list[f.id]
@@ -165,7 +165,7 @@ func checkFact(ctx context.Context, w *awsEnv, f awsFact, list knownFailures) fa
 func runCatchingPanic(ctx context.Context, w *awsEnv, c checkFunc) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = errors.Join(err, fmt.Errorf("the check got a response that it cannot read: %v", p))
+			err = errors.Join(err, fmt.Errorf("the check panicked while reading a response: %v", p))
 		}
 	}()
 	return c(ctx, w)
@@ -255,11 +255,11 @@ func parseKnownFailures(r io.Reader, all []awsFact) (knownFailures, error) {
 		case !exists:
 			errs = append(errs, fmt.Errorf("line %d: there is no fact %q in tests/verifyaws/README.md", n, id))
 		case !is:
-			errs = append(errs, fmt.Errorf("line %d: %s is not checked, so that it cannot fail; take it off", n, id))
+			errs = append(errs, fmt.Errorf("line %d: %s is not checked, so it cannot fail; remove it", n, id))
 		case twice:
 			errs = append(errs, fmt.Errorf("line %d: %s is listed twice", n, id))
 		case reason == "":
-			errs = append(errs, fmt.Errorf("line %d: %s has no reason; say after the id what this server does instead",
+			errs = append(errs, fmt.Errorf("line %d: %s has no reason; describe the server's behavior after the ID",
 				n, id))
 		default:
 			list[id] = reason

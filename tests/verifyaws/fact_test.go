@@ -23,18 +23,18 @@ func TestJudge(t *testing.T) {
 		{"contradicted", factDisprovedf("two won"), false, fails, "two won", false},
 		{"an error", errors.New("no route"), false, broken, "no route", false},
 		{"known", factDisprovedf("two won"), true, known, "two won", true},
-		{"known, by an error", errors.New("no such call"), true, known, "no such call", true},
-		{"holds although listed", nil, true, unexpected, "take it off", false},
+		{"known error", errors.New("no such call"), true, known, "no such call", true},
+		{"holds although listed", nil, true, unexpected, "remove it from", false},
 		{"skipped", &skipError{"not here"}, false, unchecked, "not here", true},
 		{"skipped and listed", &skipError{"not here"}, true, unchecked, "not here", true},
-		{"contradicted among others", errors.Join(errors.New("x"), factDisprovedf("y")), false, fails, "y", false},
+		{"contradicted in a joined error", errors.Join(errors.New("x"), factDisprovedf("y")), false, fails, "y", false},
 	} {
 		v := verdictFor(awsFact{id: "A1"}, c.err, "its reason", c.listed)
 		if v.kind != c.want || !strings.Contains(v.evidence, c.says) {
 			t.Errorf("%s: got %v, %q; want %v with %q", c.name, v.kind, v.evidence, c.want, c.says)
 		}
 		if c.want == known && !strings.Contains(v.evidence, "its reason") {
-			t.Errorf("%s: got %q without the reason of the list", c.name, v.evidence)
+			t.Errorf("%s: got %q, want it to include the listed reason", c.name, v.evidence)
 		}
 		if got := allVerdictsAcceptable([]factVerdict{{kind: holds}, v}); got != c.fine {
 			t.Errorf("%s: acceptable is %v, want %v", c.name, got, c.fine)
@@ -80,7 +80,7 @@ func TestReportHasALineAFactAndTheCounts(t *testing.T) {
 func TestWantErrorCodeReportsWhatWasSeen(t *testing.T) {
 	t.Parallel()
 	if err := wantErrorCode("it", nil, "A", "B"); err == nil || !strings.Contains(err.Error(), "accepted") {
-		t.Errorf("an accepted call: got %v", err)
+		t.Errorf("got %v, want an error saying that the call was accepted", err)
 	}
 	if err := wantErrorCode("it", context.Canceled, "A"); !errors.Is(err, context.Canceled) {
 		t.Errorf("an error without a code: got %v, want the error itself", err)
@@ -116,7 +116,7 @@ func TestKnownDifferencesOfTheRepositoryAreReadable(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("known/*.txt")
 	if err != nil || len(files) < 2 {
-		t.Fatalf("got %v, %v; want the lists of ministack and moto", files, err)
+		t.Fatalf("got %v, %v; want at least the lists for ministack and moto", files, err)
 	}
 	for _, file := range files {
 		if list, err := loadKnownFailures(file); err != nil || len(list) == 0 {
@@ -124,9 +124,9 @@ func TestKnownDifferencesOfTheRepositoryAreReadable(t *testing.T) {
 		}
 	}
 	if _, err := loadKnownFailures(filepath.Join(t.TempDir(), "none")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a missing file: got %v", err)
+		t.Errorf("missing file: got %v, want fs.ErrNotExist", err)
 	}
 	if list, err := loadKnownFailures(""); err != nil || len(list) != 0 {
-		t.Errorf("no file: got %v, %v; want none", list, err)
+		t.Errorf("empty path: got %v, %v; want an empty list", list, err)
 	}
 }

@@ -50,7 +50,7 @@ func readPage(t *testing.T) (text string, rows []row) {
 	for line := range strings.Lines(tables) {
 		if cells := strings.Split(strings.Trim(strings.TrimSpace(line), "|"), " | "); strings.HasPrefix(line, "| A") {
 			if len(cells) != 5 {
-				t.Fatalf("%d cells instead of 5: %s", len(cells), line)
+				t.Fatalf("row has %d cells, want 5: %s", len(cells), line)
 			}
 			for i := range cells {
 				cells[i] = strings.TrimSpace(cells[i])
@@ -69,7 +69,7 @@ func TestPageAndProgramListTheSameFacts(t *testing.T) {
 	_, rows := readPage(t)
 	all := allFacts()
 	if len(rows) != len(all) {
-		t.Errorf("the page lists %d facts, the program %d", len(rows), len(all))
+		t.Errorf("the README lists %d facts, but the program has %d", len(rows), len(all))
 	}
 	for i := range min(len(rows), len(all)) {
 		want := "`" + all[i].name + "`"
@@ -77,7 +77,7 @@ func TestPageAndProgramListTheSameFacts(t *testing.T) {
 			want = "not checked: " + all[i].noCheckReason
 		}
 		if rows[i].id != all[i].id || rows[i].check != want {
-			t.Errorf("line %d of the page is %s with the check %q, the program has %s with %q",
+			t.Errorf("README row %d is %s with check %q, but the program has %s with %q",
 				i, rows[i].id, rows[i].check, all[i].id, want)
 		}
 	}
@@ -89,15 +89,15 @@ func TestEveryFactNamesItsSourceAndWhoReliesOnIt(t *testing.T) {
 	used := regexp.MustCompile(`\[([a-z-]+)\]`)
 	for _, r := range rows {
 		if r.says == "" || r.relied == "" {
-			t.Errorf("%s: says %q, relied on by %q", r.id, r.says, r.relied)
+			t.Errorf("%s: got fact %q, relied on by %q; want both columns filled in", r.id, r.says, r.relied)
 		}
 		names := used.FindAllStringSubmatch(r.claimed, -1)
 		if len(names) == 0 && !strings.Contains(r.claimed, "observed only") {
-			t.Errorf("%s: its claim %q names no page", r.id, r.claimed)
+			t.Errorf("%s: source %q does not link to any documentation", r.id, r.claimed)
 		}
 		for _, name := range names {
 			if !strings.Contains(text, "\n["+name[1]+"]: https://docs.aws.amazon.com/") {
-				t.Errorf("%s: the page [%s] has no address", r.id, name[1])
+				t.Errorf("%s: link [%s] has no AWS documentation URL", r.id, name[1])
 			}
 		}
 	}
@@ -142,7 +142,7 @@ func TestCodeThatReliesOnFactsIsThere(t *testing.T) {
 					t.Errorf("%s: %v", r.id, err)
 				}
 			case code.MatchString(name) && name != "consumer" && name != "dedupe" && !contains(t, folder, name):
-				t.Errorf("%s: nothing in %s is called %s", r.id, folder, name)
+				t.Errorf("%s: the code in %s does not contain %s", r.id, folder, name)
 			}
 		}
 	}
@@ -173,12 +173,12 @@ func TestIdsAndNamesAreUnique(t *testing.T) {
 	for _, f := range allFacts() {
 		for _, name := range []string{f.id, f.name} {
 			if name != "" && taken[name] {
-				t.Errorf("%s is there twice", name)
+				t.Errorf("duplicate ID or name %s", name)
 			}
 			taken[name] = true
 		}
 		if (f.check == nil) != (f.noCheckReason != "") || (f.check == nil) != (f.name == "") {
-			t.Errorf("%s: give either a check with a name, or why there is none: name %q, why %q",
+			t.Errorf("%s: want either a named check or a reason for having none; got name %q, reason %q",
 				f.id, f.name, f.noCheckReason)
 		}
 	}

@@ -28,18 +28,18 @@ func checkFIFODedup(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got := aws.ToString(m.Body); got != "first" {
-		return factDisprovedf("the message that came is the %s", got)
+		return factDisprovedf("received the %s message, want the first", got)
 	}
 	if err := q.delete(ctx, m); err != nil {
 		return err
 	}
-	if err := q.wantNoMessage(ctx, "after one of two with the same id was deleted", 2); err != nil {
+	if err := q.wantNoMessage(ctx, "after deleting the first of two duplicates", 2); err != nil {
 		return err
 	}
 	if _, err := q.send(ctx, "third", withMessageGroup("a", "same")); err != nil {
 		return err
 	}
-	return q.wantNoMessage(ctx, "a third one with the same id, after the first was deleted", 2)
+	return q.wantNoMessage(ctx, "after reusing the deduplication ID of a deleted message", 2)
 }
 
 // checkFIFODedupAcrossGroups verifies that by default, deduplication applies across all groups in a queue.
@@ -66,7 +66,7 @@ func (e *awsEnv) wantDedupAcrossGroups(ctx context.Context, want int, attributes
 	if _, err := q.receiveSeveral(ctx, want, 60); err != nil {
 		return err
 	}
-	return q.wantNoMessage(ctx, "after as many messages as there should be", 2)
+	return q.wantNoMessage(ctx, "after receiving all expected messages", 2)
 }
 
 // checkDedupByContent verifies that ContentBasedDeduplication compares only the body and ignores attributes.
@@ -87,9 +87,9 @@ func checkDedupByContent(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got := strings.Join(messageBodies(ms), ""); got != "xy" {
-		return factDisprovedf("what came is %q", got)
+		return factDisprovedf("received bodies %q, want x and y", got)
 	}
-	return q.wantNoMessage(ctx, "after one message for each body", 2)
+	return q.wantNoMessage(ctx, "after receiving each distinct body once", 2)
 }
 
 // checkFIFOMaxIDLength verifies that group and deduplication IDs can be up to 128 characters long.
@@ -140,14 +140,14 @@ func checkReceiveAttemptID(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if len(once) == 0 {
-		return factDisprovedf("no message came")
+		return factDisprovedf("no message arrived")
 	}
 	again, err := q.receiveWithAttemptID(ctx, id)
 	if err != nil {
 		return err
 	}
 	if a, b := receiptHandles(once), receiptHandles(again); !slices.Equal(a, b) {
-		return factDisprovedf("%d messages came, and %d at the repeat: %v, then %v",
+		return factDisprovedf("the retry returned different messages or handles (%d vs. %d messages): %v vs. %v",
 			len(a), len(b), messageBodies(once), messageBodies(again))
 	}
 	other, err := q.receiveWithAttemptID(ctx, w.uniqueName())
@@ -155,7 +155,7 @@ func checkReceiveAttemptID(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if len(other) > 0 {
-		return factDisprovedf("under another id %v came of a group that is held", messageBodies(other))
+		return factDisprovedf("a new attempt ID returned %v from a group that is in flight", messageBodies(other))
 	}
 	return q.delete(ctx, again[0])
 }

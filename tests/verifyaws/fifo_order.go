@@ -44,7 +44,7 @@ func checkGroupOrder(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got := bodiesInGroup(ms, "a"); !slices.Equal(got, []string{"0", "1", "2", "3", "4"}) {
-		return factDisprovedf("the group came as %v", got)
+		return factDisprovedf("the group was delivered in the order %v", got)
 	}
 	return nil
 }
@@ -60,16 +60,16 @@ func checkInFlightBlocksGroup(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got := messageBodies([]sqsMessage{head}); got[0] != "0" {
-		return factDisprovedf("the first message to come was %v", got)
+		return factDisprovedf("the first message received was %v, want [0]", got)
 	}
 	other, err := q.receiveSeveral(ctx, 1, 60)
 	if err != nil {
 		return err
 	}
 	if got := messageBodies(other); got[0] != "b" {
-		return factDisprovedf("while the head of a group was held, %v came", got)
+		return factDisprovedf("received %v while the head of its group was in flight", got)
 	}
-	if err := q.wantNoMessage(ctx, "while both groups are held", 2); err != nil {
+	if err := q.wantNoMessage(ctx, "while both groups are in flight", 2); err != nil {
 		return err
 	}
 	if err := q.delete(ctx, head); err != nil {
@@ -77,7 +77,7 @@ func checkInFlightBlocksGroup(ctx context.Context, w *awsEnv) error {
 	}
 	next, err := q.receiveOne(ctx, 60)
 	if err == nil && messageBodies([]sqsMessage{next})[0] != "1" {
-		return factDisprovedf("after the head was deleted, %v came", messageBodies([]sqsMessage{next}))
+		return factDisprovedf("received %v after deleting the head, want [1]", messageBodies([]sqsMessage{next}))
 	}
 	return err
 }
@@ -103,7 +103,7 @@ func checkOrderAfterNack(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got := bodiesInGroup(again, "a"); !slices.Equal(got, []string{"0", "1", "2"}) {
-		return factDisprovedf("the group came again as %v", got)
+		return factDisprovedf("the group was redelivered in the order %v", got)
 	}
 	return nil
 }
@@ -132,7 +132,7 @@ func checkDelayedHeadBlocksGroup(ctx context.Context, w *awsEnv) error {
 	}
 	again, err := q.receiveOne(ctx, 60)
 	if err == nil && messageBodies([]sqsMessage{again})[0] != "0" {
-		return factDisprovedf("%v came before the head", messageBodies([]sqsMessage{again}))
+		return factDisprovedf("received %v before the head of its group", messageBodies([]sqsMessage{again}))
 	}
 	return err
 }
@@ -158,15 +158,15 @@ func checkFIFOStaleHandle(ctx context.Context, w *awsEnv) error {
 	if err != nil {
 		return err
 	}
-	if err := wantSuccessOrHandleExpired("deleting with an older handle", q.delete(ctx, older)); err != nil {
+	if err := wantSuccessOrHandleExpired("deleting with a stale handle", q.delete(ctx, older)); err != nil {
 		return err
 	}
-	if err := wantSuccessOrHandleExpired("hiding with an older handle",
+	if err := wantSuccessOrHandleExpired("changing visibility with a stale handle",
 		q.changeVisibility(ctx, older, 20)); err != nil {
 		return err
 	}
 	if err := q.changeVisibility(ctx, newer, 0); err != nil {
-		return factDisprovedf("after calls with an older handle the newest one no longer counts: %v", err)
+		return factDisprovedf("using a stale receipt handle invalidated the current one: %v", err)
 	}
 	again, err := q.receiveOne(ctx, 30)
 	if err != nil {
@@ -192,7 +192,7 @@ func checkFIFODeleteAfterExpiry(ctx context.Context, w *awsEnv) error {
 	if err := sleepContext(ctx, 3*time.Second); err != nil {
 		return err
 	}
-	return wantSuccessOrHandleExpired("deleting a message whose visibility has ended", q.delete(ctx, m))
+	return wantSuccessOrHandleExpired("deleting a message after its visibility timeout", q.delete(ctx, m))
 }
 
 // checkFIFOAttributes verifies that the system attributes include the group ID, the deduplication ID, and an increasing
@@ -217,10 +217,10 @@ func checkFIFOAttributes(ctx context.Context, w *awsEnv) error {
 		n := systemAttributeOf(m, types.MessageSystemAttributeNameSequenceNumber)
 		if systemAttributeOf(m, types.MessageSystemAttributeNameMessageGroupId) != "a" ||
 			systemAttributeOf(m, types.MessageSystemAttributeNameMessageDeduplicationId) != "d"+strconv.Itoa(i) {
-			return factDisprovedf("message %d has %v", i, m.Attributes)
+			return factDisprovedf("message %d has the wrong group or deduplication ID: %v", i, m.Attributes)
 		}
 		if n == "" || len(n) < len(last) || (len(n) == len(last) && n <= last) {
-			return factDisprovedf("message %d has the sequence number %q, the one before had %q", i, n, last)
+			return factDisprovedf("message %d has sequence number %q, want greater than %q", i, n, last)
 		}
 		last = n
 	}
@@ -238,7 +238,7 @@ func checkFIFORequiresGroup(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	_, err = q.send(ctx, "x", withMessageGroup("a"), func(in *sqs.SendMessageInput) { in.MessageDeduplicationId = nil })
-	return wantErrorCode("a message without an id for deduplication", err, "InvalidParameterValue", "MissingParameter")
+	return wantErrorCode("a message without a deduplication ID", err, "InvalidParameterValue", "MissingParameter")
 }
 
 // newFIFOWithDeadLetter returns a FIFO queue with its dead-letter queue and the message that SQS moved there.
@@ -265,7 +265,7 @@ func checkDLQKeepsGroup(ctx context.Context, w *awsEnv) error {
 	}
 	if systemAttributeOf(after, types.MessageSystemAttributeNameMessageGroupId) != "a" ||
 		aws.ToString(after.MessageAttributes["Idempotency-Key"].StringValue) != "k" {
-		return factDisprovedf("it came with %v and %v", after.Attributes, after.MessageAttributes)
+		return factDisprovedf("the dead letter has attributes %v and %v", after.Attributes, after.MessageAttributes)
 	}
 	if _, err := q.send(ctx, "next", withMessageGroup("a")); err != nil {
 		return err
@@ -283,7 +283,7 @@ func checkDLQReplacesDedupID(ctx context.Context, w *awsEnv) error {
 	}
 	got := systemAttributeOf(after, types.MessageSystemAttributeNameMessageDeduplicationId)
 	if got != aws.ToString(before.MessageId) {
-		return factDisprovedf("its deduplication id was d1, and is %q after the move; its message id was %s",
+		return factDisprovedf("the dead letter has deduplication ID %q (originally d1), want its message ID %s",
 			got, aws.ToString(before.MessageId))
 	}
 	return nil
@@ -301,7 +301,7 @@ func checkFIFORedrive(ctx context.Context, w *awsEnv) error {
 	}
 	again, err := q.redriveAndReceive(ctx, dead)
 	if err == nil && systemAttributeOf(again, types.MessageSystemAttributeNameMessageGroupId) != "a" {
-		return factDisprovedf("it came back with %v", again.Attributes)
+		return factDisprovedf("the redriven message lost its group ID; its attributes are %v", again.Attributes)
 	}
 	return err
 }

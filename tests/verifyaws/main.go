@@ -54,31 +54,31 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	s, d := opts.clients(cfg)
 	printPlan(stdout, opts, cfg.Region)
 	if !opts.yes && !askToProceed(stdin, stdout) {
-		return errors.New("nothing was created: it takes the answer yes, or -yes")
+		return errors.New("nothing was created: answer yes or pass -yes to proceed")
 	}
 	return runChecksAndCleanUp(ctx, opts, factsToCheck{allFacts(), list}, s, d, stdout)
 }
 
 func printPlan(stdout io.Writer, o options, region string) {
-	where := "AWS, with the account of the current credentials"
+	where := "AWS, using your current credentials"
 	switch {
 	case o.endpoint != "":
 		where = o.endpoint
 	case !o.isRealAWS():
-		where = "the endpoint that the environment names"
+		where = "the endpoint set in the environment"
 	}
 	fmt.Fprintf(stdout, "This creates one DynamoDB table (on demand, with an index and TTL) and about 60 SQS queues, "+
 		"all named %s…, in %s\n"+
-		"on %s. It makes some hundreds of calls and takes a minute or two.\n"+
+		"on %s. It makes several hundred calls and takes a minute or two.\n"+
 		"On AWS that costs less than 0.01 USD. Everything is deleted at the end", o.prefix, region, where)
 	if o.keep {
-		fmt.Fprint(stdout, ", but not with -keep")
+		fmt.Fprint(stdout, " by default, but -keep disables that for this run")
 	}
 	fmt.Fprintln(stdout, ".")
 }
 
 func askToProceed(stdin io.Reader, stdout io.Writer) bool {
-	fmt.Fprint(stdout, "Go on? [yes/no] ")
+	fmt.Fprint(stdout, "Continue? [yes/no] ")
 	line, _ := bufio.NewReader(stdin).ReadString('\n')
 	return strings.EqualFold(strings.TrimSpace(line), "yes")
 }
@@ -99,17 +99,17 @@ func runChecksAndCleanUp(
 	}
 	verdicts := checkAllFacts(ctx, w, p)
 	if ctx.Err() != nil {
-		fmt.Fprintln(stdout, "Interrupted: deleting what was created; another interrupt leaves it.")
+		fmt.Fprintln(stdout, "Interrupted: deleting the created resources. Interrupt again to skip cleanup.")
 	}
 	left := w.cleanUpUnlessKept(ctx, o.keep, stdout)
 	printReport(stdout, verdicts)
 	switch {
 	case left != nil:
-		return fmt.Errorf("delete by hand what is tagged %s=%s: %w", tagName, tagValue, left)
+		return fmt.Errorf("cleanup failed; manually delete the resources tagged %s=%s: %w", tagName, tagValue, left)
 	case ctx.Err() != nil:
-		return errors.New("interrupted; what was created is deleted")
+		return errors.New("interrupted; the created resources were deleted")
 	case !allVerdictsAcceptable(verdicts):
-		return errors.New("not every fact holds here: tests/verifyaws/README.md says what relies on each")
+		return errors.New("not all facts were confirmed; see tests/verifyaws/README.md for what relies on each")
 	}
 	return nil
 }
@@ -118,7 +118,7 @@ func runChecksAndCleanUp(
 // been canceled.
 func (e *awsEnv) cleanUpUnlessKept(ctx context.Context, keep bool, stdout io.Writer) error {
 	if keep {
-		fmt.Fprintf(stdout, "Kept: everything whose name begins with %s\n", e.prefix)
+		fmt.Fprintf(stdout, "Kept all resources with the prefix %s\n", e.prefix)
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
@@ -136,12 +136,12 @@ func parseFlags(args []string, stderr io.Writer) (options, error) {
 	fs := flag.NewFlagSet("verifyaws", flag.ContinueOnError)
 	fs.SetOutput(stderr)
 	fs.StringVar(&o.endpoint, "endpoint", "",
-		"`URL` of a server to use instead of AWS; empty: AWS_ENDPOINT_URL, if that is set")
+		"`URL` of a server to use instead of AWS (default: AWS_ENDPOINT_URL, if set)")
 	fs.StringVar(&o.region, "region", "",
-		"AWS `region`; empty: as the environment says, or us-east-1 where an endpoint is given")
-	fs.StringVar(&o.prefix, "prefix", "claimonce-verify-", "name `prefix` of the tables and queues that are created")
+		"AWS `region` (default: from the environment, or us-east-1 with a custom endpoint)")
+	fs.StringVar(&o.prefix, "prefix", "claimonce-verify-", "name `prefix` for the created table and queues")
 	fs.StringVar(&o.known, "known", "",
-		"`file` of facts that this server is known to fail: lines of an id and the reason")
+		"`file` listing the facts known not to hold on this server, with one ID and reason per line")
 	fs.BoolVar(&o.keep, "keep", false, "do not delete the table and the queues at the end")
 	fs.BoolVar(&o.yes, "yes", false, "do not ask for confirmation before creating resources")
 	if err := fs.Parse(args); err != nil {
@@ -159,7 +159,7 @@ const prefixPattern = `^[A-Za-z0-9_-]{1,40}$`
 
 func (o options) validate() error {
 	if !regexp.MustCompile(prefixPattern).MatchString(o.prefix) {
-		return fmt.Errorf("-prefix %q: give 1 to 40 characters of A-Z a-z 0-9 _ -", o.prefix)
+		return fmt.Errorf("-prefix %q: must be 1 to 40 characters from A-Z a-z 0-9 _ -", o.prefix)
 	}
 	return nil
 }
@@ -184,17 +184,17 @@ func (o options) awsConfig(ctx context.Context) (aws.Config, error) {
 	}
 	cfg, err := config.LoadDefaultConfig(ctx, load...)
 	if err != nil {
-		return aws.Config{}, fmt.Errorf("the AWS configuration does not load: %w", err)
+		return aws.Config{}, fmt.Errorf("loading the AWS configuration: %w", err)
 	}
 	if cfg.Region == "" {
 		if o.isRealAWS() {
-			return aws.Config{}, errors.New("no region: set AWS_REGION or give -region")
+			return aws.Config{}, errors.New("no region: set AWS_REGION or pass -region")
 		}
 		cfg.Region = "us-east-1"
 	}
 	if _, err := cfg.Credentials.Retrieve(ctx); err != nil {
-		return aws.Config{}, fmt.Errorf("no credentials: set AWS_PROFILE, or sign in as the AWS CLI does; "+
-			"a local server takes any, so export AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test: %w", err)
+		return aws.Config{}, fmt.Errorf("no credentials: set AWS_PROFILE, or sign in with the AWS CLI; "+
+			"for a local server, export AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test: %w", err)
 	}
 	return cfg, nil
 }
@@ -233,11 +233,11 @@ func (e *awsEnv) checkReachable(ctx context.Context) error {
 	name := e.uniqueName()
 	_, err := e.sqs.GetQueueUrl(ctx, &sqs.GetQueueUrlInput{QueueName: &name})
 	if code := errorCode(err); err != nil && code != "QueueDoesNotExist" && code != "NonExistentQueue" {
-		return fmt.Errorf("SQS cannot be used, so nothing was created: %w", err)
+		return fmt.Errorf("cannot access SQS, so nothing was created: %w", err)
 	}
 	_, err = e.dynamo.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &name})
 	if _, missing := errors.AsType[*dtypes.ResourceNotFoundException](err); err != nil && !missing {
-		return fmt.Errorf("DynamoDB cannot be used, so nothing was created: %w", err)
+		return fmt.Errorf("cannot access DynamoDB, so nothing was created: %w", err)
 	}
 	return nil
 }

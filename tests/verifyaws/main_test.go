@@ -63,10 +63,10 @@ func TestAWholeRunHoldsAndLeavesNothing(t *testing.T) {
 			t.Errorf("verify: %v\n%s", err, out)
 		}
 		if !strings.Contains(out, " 0 do not hold, 0 gave no result,") {
-			t.Errorf("the counts are not there:\n%s", out)
+			t.Errorf("the output lacks a summary with zero failures:\n%s", out)
 		}
 		if n := h.left(); n > 0 {
-			t.Errorf("%d queues and tables are left", n)
+			t.Errorf("%d queues and tables were left behind", n)
 		}
 	})
 }
@@ -78,11 +78,11 @@ func TestAFailedCheckLeavesNothing(t *testing.T) {
 			making(func(context.Context, *awsEnv) error { panic("a nil response") }),
 		}})
 		if err == nil || !strings.Contains(out, "DOES NOT HOLD: making: otherwise") ||
-			!strings.Contains(out, "NO RESULT: making: the check got a response that it cannot read: a nil response") {
+			!strings.Contains(out, "NO RESULT: making: the check panicked while reading a response: a nil response") {
 			t.Errorf("verify: %v\n%s", err, out)
 		}
 		if n := h.left(); n > 0 {
-			t.Errorf("%d queues and tables are left", n)
+			t.Errorf("%d queues and tables were left behind", n)
 		}
 	})
 }
@@ -101,7 +101,7 @@ func TestAnInterruptLeavesNothing(t *testing.T) {
 			t.Errorf("verify: %v\n%s", err, out)
 		}
 		if n := h.left(); n > 0 {
-			t.Errorf("%d queues and tables are left", n)
+			t.Errorf("%d queues and tables were left behind", n)
 		}
 	})
 }
@@ -119,7 +119,7 @@ func TestWhatWasMadeWithoutAResponseIsDeleted(t *testing.T) {
 			t.Errorf("verify: %v\n%s", err, out)
 		}
 		if n := h.left(); n > 0 {
-			t.Errorf("%d queues and tables are left", n)
+			t.Errorf("%d queues and tables were left behind", n)
 		}
 	})
 }
@@ -138,7 +138,7 @@ func TestWhatCannotBeDeletedIsNamed(t *testing.T) {
 			}
 		}
 		if n := h.left(); n != 2 {
-			t.Errorf("%d queues and tables are left, want 2", n)
+			t.Errorf("%d queues and tables were left behind, want 2", n)
 		}
 	})
 }
@@ -154,7 +154,7 @@ func TestNothingIsMadeWhereNothingCanBeUsed(t *testing.T) {
 					h.Errorf("verify: %v\n%s", err, out)
 				}
 				if n := h.left() + h.server.CallCount("CreateQueue") + h.server.CallCount("CreateTable"); n > 0 {
-					h.Errorf("%d queues and tables were made", n)
+					h.Errorf("%d queues and tables were created, want none", n)
 				}
 			})
 		})
@@ -168,7 +168,7 @@ func TestKeepLeavesEverything(t *testing.T) {
 			factsToCheck{facts: []awsFact{making(func(context.Context, *awsEnv) error {
 				return nil
 			})}}, h.sqs, h.dynamo, &out)
-		if err != nil || !strings.Contains(out.String(), "Kept: everything whose name begins with test-") ||
+		if err != nil || !strings.Contains(out.String(), "Kept all resources with the prefix test-") ||
 			h.left() != 2 {
 			t.Errorf("verify: %v, %d left\n%s", err, h.left(), out.String())
 		}
@@ -216,6 +216,6 @@ func TestNothingIsMadeWithoutConsent(t *testing.T) {
 	err = run(t.Context(), []string{"-known", "nowhere.txt"},
 		strings.NewReader("yes\n"), &bytes.Buffer{}, &bytes.Buffer{})
 	if err == nil || errors.Is(err, context.Canceled) {
-		t.Errorf("a missing list: got %v", err)
+		t.Errorf("got %v, want an error for the missing -known file", err)
 	}
 }

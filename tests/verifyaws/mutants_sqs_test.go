@@ -8,11 +8,12 @@ import (
 func messageMutants() []mutant {
 	return []mutant{
 		{
-			"attributes come unasked", eachMessage(func(m object) { m["Attributes"] = object{"SenderId": "x"} }),
+			"unrequested attributes are returned",
+			eachMessage(func(m object) { m["Attributes"] = object{"SenderId": "x"} }),
 			[]string{"only-what-is-asked"},
 		},
 		{
-			"attributes do not come", forget("ReceiveMessage", "MessageAttributeNames"),
+			"requested attributes are omitted", forget("ReceiveMessage", "MessageAttributeNames"),
 			[]string{"only-what-is-asked", "exact-messages", "moved-as-it-was", "moved-in-group", "redrive-is-new"},
 		},
 		{
@@ -20,17 +21,17 @@ func messageMutants() []mutant {
 			[]string{"exact-messages", "moved-as-it-was"},
 		},
 		{
-			"the sending's time is that of the receipt", systemAttribute("SentTimestamp", "1"),
+			"SentTimestamp is wrong", systemAttribute("SentTimestamp", "1"),
 			[]string{"stable-identity", "redrive-is-new"},
 		},
 		{
 			"receives are not counted", systemAttribute("ApproximateReceiveCount", "1"),
 			[]string{"stable-identity", "hidden-as-asked"},
 		},
-		{"ids change", eachMessage(func(m object) { m["MessageId"] = "another" }), []string{"stable-identity"}},
-		{"the trace is lost", systemAttribute("AWSTraceHeader", ""), []string{"trace-header"}},
+		{"message IDs change", eachMessage(func(m object) { m["MessageId"] = "another" }), []string{"stable-identity"}},
+		{"the trace header is lost", systemAttribute("AWSTraceHeader", ""), []string{"trace-header"}},
 		{
-			"the trace takes room",
+			"valid messages are rejected",
 			breaker{call: "SendMessage", onResponse: invalidParameter},
 			[]string{
 				"trace-header", "mebibyte", "ten-attributes",
@@ -42,38 +43,39 @@ func messageMutants() []mutant {
 			[]string{"group-on-standard", "fifo-attributes", "moved-in-group", "redrive-on-fifo", "group-in-order"},
 		},
 		{
-			"the visibility of a receive is ignored", setting("ReceiveMessage", "VisibilityTimeout", 1),
+			"receives always use a one-second timeout", setting("ReceiveMessage", "VisibilityTimeout", 1),
 			[]string{"hidden-as-asked", "group-waits"},
 		},
 		{
-			"the visibility of a receive is the longest", setting("ReceiveMessage", "VisibilityTimeout", 3600),
+			"receives always use a one-hour timeout", setting("ReceiveMessage", "VisibilityTimeout", 3600),
 			[]string{"hidden-as-asked", "wakes-for-expired", "stale-handle", "stale-on-fifo"},
 		},
 		{
-			"changes of visibility do nothing", setting("ChangeMessageVisibility", "VisibilityTimeout", 1000),
+			"visibility changes do nothing", setting("ChangeMessageVisibility", "VisibilityTimeout", 1000),
 			[]string{"given-back", "extended", "back-in-order"},
 		},
 		{
-			"changes of visibility end it", setting("ChangeMessageVisibility", "VisibilityTimeout", 0),
+			"visibility changes release the message", setting("ChangeMessageVisibility", "VisibilityTimeout", 0),
 			[]string{"extended", "delayed-head"},
 		},
 		{
-			"changes of visibility have no limit", accepting("ChangeMessageVisibility", nil),
+			"visibility changes have no limit", accepting("ChangeMessageVisibility", nil),
 			[]string{"twelve-hours-in-all", "beyond-twelve-hours", "no-handle", "hidden-after-delete"},
 		},
 		{
-			"the text of a limit names the handle",
+			"a limit error mentions the receipt handle",
 			rejectingWith("ChangeMessageVisibility", func(out object, _ http.Header) {
 				out["message"] = "the receipt handle"
 			}),
 			[]string{"twelve-hours-in-all"},
 		},
 		{
-			"a lost message is another error", coded("ChangeMessageVisibility", "com.amazonaws.sqs#OverLimit"),
+			"an expired handle has the wrong error code",
+			coded("ChangeMessageVisibility", "com.amazonaws.sqs#OverLimit"),
 			[]string{"hidden-after-delete"},
 		},
 		{
-			"a change of visibility fails for another reason",
+			"visibility changes fail with an unrelated error",
 			breaker{call: "ChangeMessageVisibility", onResponse: invalidParameter},
 			[]string{"hidden-after-expiry"},
 		},
@@ -95,7 +97,7 @@ func messageMutants() []mutant {
 			},
 			[]string{"no-handle", "deleted-after-expiry", "group-waits"},
 		},
-		{"entries that fail are the service's fault", telling("DeleteMessageBatch", func(out object) {
+		{"failed entries do not set SenderFault", telling("DeleteMessageBatch", func(out object) {
 			for _, e := range list(out["Failed"]) {
 				e["SenderFault"] = false
 			}
@@ -106,7 +108,8 @@ func messageMutants() []mutant {
 			}
 		}), []string{"hides-in-part"}},
 		{
-			"batches have no rules", accepting("DeleteMessageBatch", object{"Successful": []any{object{"Id": "0"}}}),
+			"invalid batches are accepted",
+			accepting("DeleteMessageBatch", object{"Successful": []any{object{"Id": "0"}}}),
 			[]string{"batch-rules"},
 		},
 		{
@@ -118,7 +121,7 @@ func messageMutants() []mutant {
 			[]string{"poll-limits", "missing-queue", "beyond-twelve-hours"},
 		},
 		{
-			"a message can have any size", accepting("SendMessage", object{"MessageId": "x"}),
+			"invalid messages are accepted", accepting("SendMessage", object{"MessageId": "x"}),
 			[]string{
 				"mebibyte", "attributes-take-room", "ten-attributes", "nothing-empty",
 				"allowed-characters", "group-needed", "ids-of-128",
@@ -129,31 +132,31 @@ func messageMutants() []mutant {
 
 func queueMutants() []mutant {
 	return []mutant{
-		{"settings are not told", telling("GetQueueAttributes", func(out object) {
+		{"queue attributes are misreported", telling("GetQueueAttributes", func(out object) {
 			a := out["Attributes"].(object)
 			a["VisibilityTimeout"], a["RedrivePolicy"] = "1", "{}"
 		}), []string{"settings-are-told", "policy-is-told"}},
 		{
-			"an ARN has other parts",
+			"the queue ARN is malformed",
 			telling("GetQueueAttributes", func(out object) { out["Attributes"].(object)["QueueArn"] = "sqs:queue" }),
 			[]string{"address-of-queue"},
 		},
 		{
-			"a URL is another one",
+			"GetQueueUrl returns the wrong URL",
 			telling("GetQueueUrl", func(out object) { out["QueueUrl"] = "http://aws.invalid/1/x" }),
 			[]string{"address-of-queue"},
 		},
 		{
-			"nothing is moved to the dead", forget("CreateQueue", "Attributes"),
+			"messages are never dead-lettered", forget("CreateQueue", "Attributes"),
 			[]string{"moved-as-it-was", "policy-is-told", "moved-keeps-time", "settings-are-told"},
 		},
 		{
-			"queues of any kind and name",
+			"invalid queue types and names are accepted",
 			accepting("CreateQueue", object{"QueueUrl": "http://aws.invalid/000000000000/q"}),
 			[]string{"same-kind-of-dead", "fifo-by-name"},
 		},
 		{
-			"a moved message has a new time",
+			"a dead letter gets a new SentTimestamp",
 			breaker{call: "ReceiveMessage", onResponse: newTimes()},
 			[]string{"moved-keeps-time"},
 		},
@@ -167,18 +170,18 @@ func queueMutants() []mutant {
 				"redrive-is-new", "redrive-on-fifo",
 			},
 		},
-		{"messages come in another order", telling("ReceiveMessage", func(out object) {
+		{"messages arrive out of order", telling("ReceiveMessage", func(out object) {
 			if ms, ok := out["Messages"].([]any); ok {
 				slices.Reverse(ms)
 			}
 		}), []string{"group-in-order", "back-in-order", "fifo-attributes"}},
-		{"groups do not wait", breaker{call: "SendMessage", onRequest: func(in object) {
+		{"in-flight messages do not block groups", breaker{call: "SendMessage", onRequest: func(in object) {
 			if _, ok := in["MessageGroupId"]; ok && in["MessageBody"] != "b" {
 				in["MessageGroupId"] = "g" + in["MessageBody"].(string)
 			}
 		}}, []string{"group-waits", "delayed-head"}},
 		{
-			"sequence numbers are random",
+			"sequence numbers decrease",
 			breaker{call: "ReceiveMessage", onResponse: falling()},
 			[]string{"fifo-attributes"},
 		},
@@ -187,24 +190,24 @@ func queueMutants() []mutant {
 			breaker{call: "SendMessage", onRequest: otherIDs()},
 			[]string{"sent-once", "dedup-in-queue"},
 		},
-		{"the scope of deduplication is ignored", breaker{call: "CreateQueue", onRequest: func(in object) {
+		{"DeduplicationScope is ignored", breaker{call: "CreateQueue", onRequest: func(in object) {
 			if a, ok := in["Attributes"].(object); ok {
 				delete(a, "DeduplicationScope")
 				delete(a, "FifoThroughputLimit")
 			}
 		}}, []string{"dedup-in-group"}},
-		{"content is not looked at", breaker{call: "SendMessage", onRequest: func(in object) {
+		{"content-based deduplication is ignored", breaker{call: "SendMessage", onRequest: func(in object) {
 			if _, ok := in["MessageDeduplicationId"]; !ok {
 				otherIDs()(in)
 			}
 		}}, []string{"dedup-by-content"}},
 		{
-			"a moved message keeps its deduplication id",
+			"a dead letter keeps its deduplication ID",
 			systemAttribute("MessageDeduplicationId", "d1"),
 			[]string{"moved-by-own-id"},
 		},
 		{
-			"attempts are not recognized", forget("ReceiveMessage", "ReceiveRequestAttemptId"),
+			"receive attempt IDs are ignored", forget("ReceiveMessage", "ReceiveRequestAttemptId"),
 			[]string{"attempt-repeated"},
 		},
 	}

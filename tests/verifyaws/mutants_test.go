@@ -23,7 +23,7 @@ func mutants() []mutant {
 func tableMutants() []mutant {
 	return []mutant{
 		{
-			"conditions are not looked at",
+			"conditions are ignored",
 			forget("PutItem", "ConditionExpression", "ExpressionAttributeValues", "ExpressionAttributeNames"),
 			[]string{
 				"one-claim-wins", "failed-condition-writes-nothing", "failed-condition-returns-item",
@@ -32,24 +32,24 @@ func tableMutants() []mutant {
 			},
 		},
 		{
-			"rejections are told as successes", accepting("PutItem", nil),
+			"rejections are reported as successes", accepting("PutItem", nil),
 			[]string{"failed-condition-writes-nothing", "one-claim-wins", "item-too-large", "long-ids"},
 		},
 		{
-			"a rejection brings no item",
+			"a failed condition returns no item",
 			rejectingWith("PutItem", func(out object, _ http.Header) { delete(out, "Item") }),
 			[]string{"failed-condition-returns-item", "repeat-meets-itself"},
 		},
 		{
-			"a rejection brings an item where none is",
+			"a failed condition returns a nonexistent item",
 			rejectingWith("PutItem", func(out object, _ http.Header) { out["Item"] = object{"id": object{"S": "x"}} }),
 			[]string{"absent-brings-none"},
 		},
 		{
-			"reads are old", telling("GetItem", func(out object) { attributesOf(out)["n"] = object{"N": "0"} }),
+			"reads are stale", telling("GetItem", func(out object) { attributesOf(out)["n"] = object{"N": "0"} }),
 			[]string{"consistent-read"},
 		},
-		{"reads find what is not there", telling("GetItem", func(out object) {
+		{"reads return nonexistent items", telling("GetItem", func(out object) {
 			out["Item"] = object{"id": object{"S": "x"}, "more": object{"S": "x"}, "v": object{"S": "x"}}
 		}), []string{
 			"absent-reads-empty", "put-replaces", "exact-numbers", "exact-texts", "all-or-nothing",
@@ -76,19 +76,19 @@ func tableMutants() []mutant {
 			},
 			[]string{"date-header"},
 		},
-		{"items may not be large", breaker{call: "PutItem", onResponse: invalid}, []string{"item-of-400k", "long-ids"}},
+		{"valid puts fail", breaker{call: "PutItem", onResponse: invalid}, []string{"item-of-400k", "long-ids"}},
 		{
-			"the text of a rejection is another",
+			"the error message is different",
 			rejectingWith("PutItem", func(out object, _ http.Header) { out["message"] = "too big" }),
 			[]string{"item-too-large"},
 		},
-		{"every write is one unit", telling("PutItem", func(out object) {
+		{"every write costs one unit", telling("PutItem", func(out object) {
 			if c, ok := out["ConsumedCapacity"].(object); ok {
 				c["CapacityUnits"] = 1.0
 			}
 		}), []string{"units-by-kilobyte", "nested-sizes"}},
 		{
-			"a table is not described",
+			"DescribeTable omits the billing mode",
 			telling("DescribeTable", func(out object) { delete(out["Table"].(object), "BillingModeSummary") }),
 			[]string{"table-as-created"},
 		},
@@ -97,18 +97,18 @@ func tableMutants() []mutant {
 			accepting("CreateTable", object{"TableDescription": object{}}),
 			[]string{"create-twice"},
 		},
-		{"a missing table is another error", coded("PutItem", "ValidationException"), []string{"missing-table"}},
+		{"a missing table has the wrong code", coded("PutItem", "ValidationException"), []string{"missing-table"}},
 		{
-			"TTL is not told",
+			"TTL is always reported as disabled",
 			telling("DescribeTimeToLive", func(out object) {
 				out["TimeToLiveDescription"] = object{"TimeToLiveStatus": "DISABLED"}
 			}),
 			[]string{"ttl-is-told"},
 		},
-		{"an index has everything", telling("Query", func(out object) {
+		{"an index contains extra items", telling("Query", func(out object) {
 			out["Items"] = append(out["Items"].([]any), object{"id": object{"S": "other"}})
 		}), []string{"sparse-index", "keys-only"}},
-		{"an index brings whole items", telling("Query", func(out object) {
+		{"an index returns whole items", telling("Query", func(out object) {
 			for _, it := range list(out["Items"]) {
 				it["revision"] = object{"S": "r"}
 			}
@@ -118,12 +118,12 @@ func tableMutants() []mutant {
 				delete(w["Put"].(object), "ConditionExpression")
 			}
 		}}, []string{"reasons-in-order", "all-or-nothing", "each-reason-is-told"}},
-		{"reasons have another order", rejectingWith("TransactWriteItems", func(out object, _ http.Header) {
+		{"cancellation reasons are reversed", rejectingWith("TransactWriteItems", func(out object, _ http.Header) {
 			if r, ok := out["CancellationReasons"].([]any); ok {
 				slices.Reverse(r)
 			}
 		}), []string{"reasons-in-order"}},
-		{"only one reason is told", rejectingWith("TransactWriteItems", func(out object, _ http.Header) {
+		{"only one reason is reported", rejectingWith("TransactWriteItems", func(out object, _ http.Header) {
 			for _, r := range list(out["CancellationReasons"])[1:] {
 				r["Code"] = "None"
 			}
@@ -133,13 +133,13 @@ func tableMutants() []mutant {
 			[]string{"token-once", "token-mismatch"},
 		},
 		{
-			"transactions are not counted",
+			"transactions do not report consumed capacity",
 			telling("TransactWriteItems", func(out object) { delete(out, "ConsumedCapacity") }),
 			[]string{"double-units"},
 		},
-		{"credentials are not looked at", breaker{}, []string{"bad-credentials", "bad-credentials-for-sqs"}},
+		{"credentials are ignored", breaker{}, []string{"bad-credentials", "bad-credentials-for-sqs"}},
 		{
-			"transactions take anything", accepting("TransactWriteItems", nil),
+			"invalid transactions are accepted", accepting("TransactWriteItems", nil),
 			[]string{"one-action-an-item", "hundred-actions", "too-large-in-transaction"},
 		},
 	}
@@ -189,7 +189,7 @@ func TestEveryCheckSeesAServerThatIsWrong(t *testing.T) {
 				t.Parallel()
 				err := m.found(t, f)
 				if _, ok := errors.AsType[*factDisprovedError](err); !ok {
-					t.Errorf("the check of %s does not see that %s: %v", f.id, m.what, err)
+					t.Errorf("the check for %s did not detect that %s: %v", f.id, m.what, err)
 				}
 			})
 		}
@@ -211,7 +211,7 @@ func manyMutants() []mutant {
 		{"a query ignores its limit", forget("Query", "Limit"), []string{"query-in-pages"}},
 		{"a query ends after one page", telling("Query", noNextPage), []string{"query-in-pages"}},
 		{
-			"deletes miss their item", setting("DeleteItem", "Key", object{"id": object{"S": "other"}}),
+			"deletes target the wrong item", setting("DeleteItem", "Key", object{"id": object{"S": "other"}}),
 			[]string{"index-follows", "delete-on-condition"},
 		},
 		{
@@ -224,7 +224,7 @@ func manyMutants() []mutant {
 				tables[name] = list(puts)[1:]
 			}
 		}}, []string{"batch-of-25"}},
-		{"a batch takes any number of writes", accepting("BatchWriteItem", nil), []string{"batch-of-25"}},
+		{"a batch accepts any number of writes", accepting("BatchWriteItem", nil), []string{"batch-of-25"}},
 		{
 			"a batch does not confirm a message",
 			telling("SendMessageBatch", func(out object) { out["Successful"] = list(out["Successful"])[1:] }),
@@ -233,7 +233,7 @@ func manyMutants() []mutant {
 		{"a batch loses attributes", breaker{call: "SendMessageBatch", onRequest: func(in object) {
 			delete(list(in["Entries"])[0], "MessageAttributes")
 		}}, []string{"sends-ten"}},
-		{"a batch may have any size", accepting("SendMessageBatch", nil), []string{"batch-too-long"}},
+		{"oversized batches are accepted", accepting("SendMessageBatch", nil), []string{"batch-too-long"}},
 		{"delayed messages count as visible", forget("SendMessage", "DelaySeconds"), []string{"messages-are-counted"}},
 	}
 }

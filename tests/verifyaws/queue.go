@@ -100,7 +100,7 @@ func (q *scratchQueue) receiveOne(ctx context.Context, visibility int32) (types.
 		return types.Message{}, err
 	}
 	if len(ms) != 1 {
-		return types.Message{}, factDisprovedf("no message came within %d s", pollTime)
+		return types.Message{}, factDisprovedf("no message arrived within %d s", pollTime)
 	}
 	return ms[0], nil
 }
@@ -110,7 +110,7 @@ func (q *scratchQueue) receiveSeveral(ctx context.Context, n int, visibility int
 	var got []types.Message
 	for end := time.Now().Add(pollTime * time.Second); len(got) < n; {
 		if time.Now().After(end) {
-			return got, factDisprovedf("%d of %d messages came within %d s", len(got), n, pollTime)
+			return got, factDisprovedf("%d of %d messages arrived within %d s", len(got), n, pollTime)
 		}
 		ms, err := q.poll(ctx, int32(min(n-len(got), 10)), visibility, 2) //nolint:gosec // capped at 10
 		if err != nil {
@@ -125,7 +125,7 @@ func (q *scratchQueue) receiveSeveral(ctx context.Context, n int, visibility int
 func (q *scratchQueue) wantNoMessage(ctx context.Context, what string, wait int32) error {
 	ms, err := q.poll(ctx, 10, 30, wait)
 	if err == nil && len(ms) > 0 {
-		return factDisprovedf("%s: a message came (%q, receive %s)",
+		return factDisprovedf("%s: received an unexpected message (%q, receive count %s)",
 			what, aws.ToString(ms[0].Body), receiveCount(ms[0]))
 	}
 	return err
@@ -201,7 +201,7 @@ func receiveCount(m types.Message) string {
 func sentAt(m types.Message) (int64, error) {
 	ms, err := strconv.ParseInt(systemAttributeOf(m, types.MessageSystemAttributeNameSentTimestamp), 10, 64)
 	if err != nil {
-		return 0, factDisprovedf("SentTimestamp is %q",
+		return 0, factDisprovedf("invalid SentTimestamp %q",
 			systemAttributeOf(m, types.MessageSystemAttributeNameSentTimestamp))
 	}
 	return ms, nil
@@ -222,7 +222,7 @@ func wantSuccessOrHandleExpired(what string, err error) error {
 		return nil
 	}
 	if code := errorCode(err); code != "" {
-		return factDisprovedf("%s was rejected with %s (%v), which the adapter does not take for a lost message",
+		return factDisprovedf("%s was rejected with %s (%v), which the adapter does not recognize as an expired handle",
 			what, code, err)
 	}
 	return err

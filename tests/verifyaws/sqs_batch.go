@@ -25,7 +25,7 @@ func (q *scratchQueue) deleteBatch(ctx context.Context, ms ...sqsMessage) ([]typ
 		return nil, err
 	}
 	if len(out.Successful)+len(out.Failed) != len(ms) {
-		return nil, factDisprovedf("of %d entries %d succeeded and %d failed",
+		return nil, factDisprovedf("a batch of %d entries reported %d successes and %d failures",
 			len(ms), len(out.Successful), len(out.Failed))
 	}
 	return out.Failed, nil
@@ -48,7 +48,7 @@ func checkPartialDeleteBatch(ctx context.Context, w *awsEnv) error {
 func wantOneFailedEntry(failed []types.BatchResultErrorEntry) error {
 	if len(failed) != 1 || aws.ToString(failed[0].Id) != "0" ||
 		aws.ToString(failed[0].Code) != "ReceiptHandleIsInvalid" || !failed[0].SenderFault {
-		return factDisprovedf("of a bad entry 0 and a good entry 1 failed: %+v", failed)
+		return factDisprovedf("got failed entries %+v, want only entry 0 (invalid handle, sender fault)", failed)
 	}
 	return nil
 }
@@ -97,7 +97,7 @@ func checkBatchLimits(ctx context.Context, w *awsEnv) error {
 			{Id: aws.String("a"), ReceiptHandle: aws.String("y")},
 		},
 	})
-	return wantErrorCode("a batch with one id twice", err, "BatchEntryIdsNotDistinct")
+	return wantErrorCode("a batch with duplicate entry IDs", err, "BatchEntryIdsNotDistinct")
 }
 
 // sendBatch sends the bodies in one batch. Each message's index serves as both its entry ID and its "entry" attribute.
@@ -177,7 +177,7 @@ func checkMessageCounts(ctx context.Context, w *awsEnv) error {
 		const count = "ApproximateNumberOfMessages"
 		got := []string{a[count+"NotVisible"], a[count], a[count+"Delayed"]}
 		if err == nil && !slices.Equal(got, []string{"1", "2", "3"}) {
-			return factDisprovedf("1 message in flight, 2 visible and 3 delayed are counted as %q", got)
+			return factDisprovedf("got message counts %q, want 1 in flight, 2 visible and 3 delayed", got)
 		}
 		return err
 	})

@@ -34,10 +34,10 @@ func checkRedrivePolicy(ctx context.Context, w *awsEnv) error {
 		Max    json.Number `json:"maxReceiveCount"`
 	}
 	if err := json.Unmarshal([]byte(attrs["RedrivePolicy"]), &p); err != nil {
-		return factDisprovedf("the policy is told as %q", attrs["RedrivePolicy"])
+		return factDisprovedf("cannot parse the redrive policy %q", attrs["RedrivePolicy"])
 	}
 	if p.Target != target["QueueArn"] || p.Max.String() != "1" {
-		return factDisprovedf("the policy is told as %q; the target is %s", attrs["RedrivePolicy"], target["QueueArn"])
+		return factDisprovedf("got policy %q, want target %s and count 1", attrs["RedrivePolicy"], target["QueueArn"])
 	}
 	return nil
 }
@@ -58,7 +58,8 @@ func checkDLQKeepsMessage(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if aws.ToString(after.Body) != "x" || aws.ToString(after.MessageAttributes["Idempotency-Key"].StringValue) != "k" {
-		return factDisprovedf("it came as %q with %v", aws.ToString(after.Body), after.MessageAttributes)
+		return factDisprovedf("the dead letter has body %q and attributes %v",
+			aws.ToString(after.Body), after.MessageAttributes)
 	}
 	return nil
 }
@@ -85,7 +86,7 @@ func checkDLQKeepsSentTimestamp(ctx context.Context, w *awsEnv) error {
 	}
 	b, err := sentAt(after)
 	if err == nil && a != b {
-		return factDisprovedf("SentTimestamp was %d, and is %d after the move", a, b)
+		return factDisprovedf("SentTimestamp changed from %d to %d when the message was dead-lettered", a, b)
 	}
 	return err
 }
@@ -106,7 +107,7 @@ func (q *scratchQueue) redriveAndReceive(ctx context.Context, dead *scratchQueue
 			return firstMessageOrZero(ms), err
 		}
 	}
-	return sqsMessage{}, factDisprovedf("a redrive brought nothing back within a minute")
+	return sqsMessage{}, factDisprovedf("no message arrived within a minute of the redrive")
 }
 
 func firstMessageOrZero(ms []sqsMessage) sqsMessage {
@@ -151,7 +152,7 @@ func checkRedriveAssignsNewID(ctx context.Context, w *awsEnv) error {
 	}
 	if aws.ToString(again.MessageId) == id || b <= a ||
 		aws.ToString(again.MessageAttributes["Idempotency-Key"].StringValue) != "k" {
-		return factDisprovedf("id %s (sent as %s), SentTimestamp %d (sent %d), attributes %v",
+		return factDisprovedf("the redriven message has ID %s (was %s), SentTimestamp %d (was %d), attributes %v",
 			aws.ToString(again.MessageId), id, b, a, again.MessageAttributes)
 	}
 	return nil
@@ -168,6 +169,6 @@ func checkDLQTypeMustMatch(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	_, err = w.newQueue(ctx, "RedrivePolicy", `{"deadLetterTargetArn":"`+attrs["QueueArn"]+`","maxReceiveCount":"1"}`)
-	return wantErrorCode("a redrive policy of a standard queue that names a FIFO queue", err,
+	return wantErrorCode("a standard queue with a FIFO dead-letter queue", err,
 		"InvalidParameterValue", "InvalidAttributeValue", "InvalidParameterCombination")
 }

@@ -25,7 +25,7 @@ func checkMaxMessageSize(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	_, err = q.send(ctx, strings.Repeat("x", maxMessageBytes+1))
-	return wantErrorCode("a message of 1 MiB and a byte", err, "InvalidParameterValue")
+	return wantErrorCode("a message one byte over 1 MiB", err, "InvalidParameterValue")
 }
 
 // checkAttributesCountTowardSize verifies that an attribute's name, type and value count toward the message size.
@@ -37,12 +37,12 @@ func checkAttributesCountTowardSize(ctx context.Context, w *awsEnv) error {
 	extra := withAttributes(map[string]types.MessageAttributeValue{"name": stringMessageAttribute("value")})
 	const takes = len("name") + len("String") + len("value")
 	if _, err := q.send(ctx, strings.Repeat("x", 1024-takes), extra); errorCode(err) != "" {
-		return factDisprovedf("a message that is full with its attribute was rejected: %v", err)
+		return factDisprovedf("a message exactly at the size limit, including its attribute, was rejected: %v", err)
 	} else if err != nil {
 		return err
 	}
 	_, err = q.send(ctx, strings.Repeat("x", 1024-takes+1), extra)
-	return wantErrorCode("a message that is a byte too large with its attribute", err, "InvalidParameterValue")
+	return wantErrorCode("a message whose attribute puts it one byte over the limit", err, "InvalidParameterValue")
 }
 
 // checkMaxAttributes verifies that a message is limited to ten attributes.
@@ -120,14 +120,14 @@ func checkQueueURLFromARN(ctx context.Context, w *awsEnv) error {
 	parts := strings.Split(attrs["QueueArn"], ":")
 	region := w.sqs.Options().Region
 	if len(parts) != 6 || parts[2] != "sqs" || parts[3] != region || parts[5] != q.name {
-		return factDisprovedf("the ARN is %q", attrs["QueueArn"])
+		return factDisprovedf("unexpected queue ARN %q", attrs["QueueArn"])
 	}
 	url, err := w.queueURLOf(ctx, parts[5], parts[4])
 	if err != nil {
 		return err
 	}
 	if url != q.url || !strings.HasSuffix(url, "/"+q.name) {
-		return factDisprovedf("the URL of %s is %q, it was created as %q", attrs["QueueArn"], url, q.url)
+		return factDisprovedf("the URL of %s is %q, but CreateQueue returned %q", attrs["QueueArn"], url, q.url)
 	}
 	if host := "https://sqs." + region + ".amazonaws.com"; w.aws && !strings.HasPrefix(url, host) {
 		return factDisprovedf("the URL %q does not begin with %s", url, host)

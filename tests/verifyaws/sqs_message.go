@@ -39,10 +39,10 @@ func checkOnlyRequestedAttributes(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if len(out.Messages) != 1 {
-		return factDisprovedf("no message came within %d s", pollTime)
+		return factDisprovedf("no message arrived within %d s", pollTime)
 	}
 	if m := out.Messages[0]; len(m.MessageAttributes)+len(m.Attributes) > 0 {
-		return factDisprovedf("%v and %v came unasked", m.MessageAttributes, m.Attributes)
+		return factDisprovedf("received unrequested attributes %v and %v", m.MessageAttributes, m.Attributes)
 	}
 	if err := q.changeVisibility(ctx, out.Messages[0], 0); err != nil {
 		return err
@@ -53,7 +53,7 @@ func checkOnlyRequestedAttributes(ctx context.Context, w *awsEnv) error {
 	}
 	if len(m.MessageAttributes) != 2 || m.Attributes["SentTimestamp"] == "" ||
 		m.Attributes["ApproximateReceiveCount"] == "" {
-		return factDisprovedf("All brought %v and %v", m.MessageAttributes, m.Attributes)
+		return factDisprovedf("requesting all attributes returned %v and %v", m.MessageAttributes, m.Attributes)
 	}
 	return nil
 }
@@ -79,17 +79,17 @@ func checkMessageRoundTrip(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if got := aws.ToString(m.Body); got != body {
-		return factDisprovedf("the body %q came as %q", body, got)
+		return factDisprovedf("the body %q arrived as %q", body, got)
 	}
 	if len(m.MessageAttributes) != len(sent) {
-		return factDisprovedf("%d of %d attributes came", len(m.MessageAttributes), len(sent))
+		return factDisprovedf("%d of %d attributes arrived", len(m.MessageAttributes), len(sent))
 	}
 	for name, want := range sent {
 		got := m.MessageAttributes[name]
 		if aws.ToString(got.DataType) != aws.ToString(want.DataType) ||
 			aws.ToString(got.StringValue) != aws.ToString(want.StringValue) ||
 			!bytes.Equal(got.BinaryValue, want.BinaryValue) {
-			return factDisprovedf("the attribute %s came as %s %q %v",
+			return factDisprovedf("the attribute %s arrived as %s %q %v",
 				name, aws.ToString(got.DataType), aws.ToString(got.StringValue), got.BinaryValue)
 		}
 	}
@@ -125,7 +125,7 @@ func checkRedeliveryKeepsID(ctx context.Context, w *awsEnv) error {
 		if aws.ToString(m.MessageId) != id || at != sent ||
 			receiveCount(m) != strconv.Itoa(receive) || len(handles) != receive {
 			return factDisprovedf(
-				"at receive %d: id %s (sent as %s), SentTimestamp %d (first %d), count %s, %d handles in all",
+				"at receive %d: id %s (sent as %s), SentTimestamp %d (first %d), count %s, %d distinct handles",
 				receive, aws.ToString(m.MessageId), id, at, sent, receiveCount(m), len(handles))
 		}
 		if err := q.changeVisibility(ctx, m, 0); err != nil {
@@ -136,7 +136,8 @@ func checkRedeliveryKeepsID(ctx context.Context, w *awsEnv) error {
 		}
 	}
 	if off := time.Since(time.UnixMilli(sent)); off > time.Minute || off < -time.Minute {
-		return factDisprovedf("SentTimestamp %d is %v from this machine's clock in milliseconds since 1970", sent, off)
+		return factDisprovedf("SentTimestamp %d, read as Unix milliseconds, differs from the local clock by %v",
+			sent, off)
 	}
 	return nil
 }
@@ -158,13 +159,13 @@ func checkTraceHeader(ctx context.Context, w *awsEnv) error {
 		}
 	})
 	if errorCode(err) == "InvalidParameterValue" {
-		return factDisprovedf("a full message with a trace header was rejected: %v", err)
+		return factDisprovedf("a maximum-size message with a trace header was rejected: %v", err)
 	} else if err != nil {
 		return err
 	}
 	m, err := q.receiveOne(ctx, 30)
 	if err == nil && systemAttributeOf(m, types.MessageSystemAttributeNameAWSTraceHeader) != trace {
-		return factDisprovedf("the header came as %q",
+		return factDisprovedf("the header arrived as %q",
 			systemAttributeOf(m, types.MessageSystemAttributeNameAWSTraceHeader))
 	}
 	return err
@@ -188,7 +189,7 @@ func checkGroupOnStandardQueue(ctx context.Context, w *awsEnv) error {
 	}
 	for _, m := range ms {
 		if got := systemAttributeOf(m, types.MessageSystemAttributeNameMessageGroupId); got != "g" {
-			return factDisprovedf("the group id came as %q", got)
+			return factDisprovedf("the group id arrived as %q", got)
 		}
 	}
 	return nil
@@ -233,7 +234,7 @@ func checkLongPollWakesOnSend(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if took := time.Since(start); took > 15*time.Second {
-		return factDisprovedf("the poll returned after %v, the message was sent after 2 s", took)
+		return factDisprovedf("the poll returned after %v, but the message was sent after 2 s", took)
 	}
 	return nil
 }

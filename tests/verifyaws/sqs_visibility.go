@@ -31,7 +31,7 @@ func checkReceiveVisibilityTimeout(ctx context.Context, w *awsEnv) error {
 	if err != nil {
 		return err
 	}
-	if err := q.wantNoMessage(ctx, "within its visibility", 2); err != nil {
+	if err := q.wantNoMessage(ctx, "during the visibility timeout", 2); err != nil {
 		return err
 	}
 	start := time.Now()
@@ -40,7 +40,7 @@ func checkReceiveVisibilityTimeout(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if took := time.Since(start); took > 12*time.Second || receiveCount(m) != "2" {
-		return factDisprovedf("it came back %v after the end of its visibility of 4 s, at receive %s",
+		return factDisprovedf("with a 4 s visibility timeout, redelivery took another %v and had receive count %s",
 			took, receiveCount(m))
 	}
 	return nil
@@ -56,7 +56,7 @@ func checkChangeVisibility(ctx context.Context, w *awsEnv) error {
 	if err := q.changeVisibility(ctx, m, 10); err != nil {
 		return err
 	}
-	if err := q.wantNoMessage(ctx, "within the longer visibility", 6); err != nil {
+	if err := q.wantNoMessage(ctx, "during the extended visibility timeout", 6); err != nil {
 		return err
 	}
 	_, err = q.receiveOne(ctx, 30)
@@ -89,15 +89,15 @@ func checkMaxTotalVisibility(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	err = q.changeVisibility(ctx, m, twelveHours)
-	const tooLong = "a visibility that ends 12 h and 3 s after the receipt"
+	const tooLong = "a visibility timeout that expires 12 h and 3 s after the receive"
 	if e := wantErrorCode(tooLong, err, "InvalidParameterValue"); e != nil {
 		return e
 	}
 	if isHandleExpired(err) {
-		return factDisprovedf("the adapter would take the rejection for a lost message: %v", err)
+		return factDisprovedf("the adapter would mistake this error for an expired handle: %v", err)
 	}
 	if err := q.changeVisibility(ctx, m, twelveHours-60); err != nil { // the remaining time, minus a margin
-		return factDisprovedf("after the rejection the message could not be hidden for less: %v", err)
+		return factDisprovedf("after the rejected extension, a shorter one also failed: %v", err)
 	}
 	return q.delete(ctx, m)
 }
@@ -110,11 +110,11 @@ func checkMaxReceiveVisibility(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	err = q.changeVisibility(ctx, m, twelveHours+1)
-	if err := wantErrorCode("a visibility of 43,201 s", err, "InvalidParameterValue"); err != nil {
+	if err := wantErrorCode("a visibility timeout of 43,201 s", err, "InvalidParameterValue"); err != nil {
 		return err
 	}
 	_, err = q.poll(ctx, 1, twelveHours+1, 0)
-	return wantErrorCode("a receive with a visibility of 43,201 s", err, "InvalidParameterValue")
+	return wantErrorCode("a receive with a visibility timeout of 43,201 s", err, "InvalidParameterValue")
 }
 
 // checkLongPollWakesOnExpiry verifies that a pending long poll returns when a message's visibility timeout expires.
@@ -128,7 +128,7 @@ func checkLongPollWakesOnExpiry(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if took := time.Since(start); took > 15*time.Second {
-		return factDisprovedf("the poll returned after %v, the message was visible after 3 s", took)
+		return factDisprovedf("the poll returned after %v, but the message was visible after 3 s", took)
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ func checkQueueAttributes(ctx context.Context, w *awsEnv) error {
 	}
 	for name, v := range want {
 		if got[name] != v {
-			return factDisprovedf("%s was set to %s and is told as %q", name, v, got[name])
+			return factDisprovedf("%s was set to %s but is reported as %q", name, v, got[name])
 		}
 	}
 	plain, err := w.newQueue(ctx)
@@ -168,7 +168,7 @@ func checkQueueAttributes(ctx context.Context, w *awsEnv) error {
 	}
 	for name, v := range defaults {
 		if got[name] != v {
-			return factDisprovedf("%s of a new queue is %q, not %s", name, got[name], v)
+			return factDisprovedf("%s of a new queue is %q, want %s", name, got[name], v)
 		}
 	}
 	return nil
@@ -184,10 +184,11 @@ func checkMalformedHandle(ctx context.Context, w *awsEnv) error {
 	}
 	m := sqsMessage{ReceiptHandle: aws.String("this is no handle")}
 	err = q.delete(ctx, m)
-	if err := wantErrorCode("deleting with text that is no handle", err, "ReceiptHandleIsInvalid"); err != nil {
+	if err := wantErrorCode("deleting with a malformed handle", err, "ReceiptHandleIsInvalid"); err != nil {
 		return err
 	}
-	return wantErrorCode("hiding with text that is no handle", q.changeVisibility(ctx, m, 10), "ReceiptHandleIsInvalid")
+	return wantErrorCode("changing visibility with a malformed handle",
+		q.changeVisibility(ctx, m, 10), "ReceiptHandleIsInvalid")
 }
 
 // checkDeleteTwice verifies that deleting an already deleted message succeeds.
@@ -200,11 +201,11 @@ func checkDeleteTwice(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if err := q.delete(ctx, m); err != nil {
-		return factDisprovedf("the second delete: %v", err)
+		return factDisprovedf("the second delete failed: %v", err)
 	}
 	failed, err := q.deleteBatch(ctx, m)
 	if err == nil && len(failed) > 0 {
-		return factDisprovedf("the third delete, in a batch: %s %s",
+		return factDisprovedf("the third delete, sent in a batch, failed: %s %s",
 			aws.ToString(failed[0].Code), aws.ToString(failed[0].Message))
 	}
 	return err
@@ -219,7 +220,7 @@ func checkVisibilityAfterDelete(ctx context.Context, w *awsEnv) error {
 	if err := q.delete(ctx, m); err != nil {
 		return err
 	}
-	return wantHandleExpired("hiding a deleted message", q.changeVisibility(ctx, m, 10))
+	return wantHandleExpired("changing a deleted message's visibility", q.changeVisibility(ctx, m, 10))
 }
 
 // checkVisibilityAfterExpiry verifies that a visibility change made after the timeout expires, but before redelivery,
@@ -232,7 +233,7 @@ func checkVisibilityAfterExpiry(ctx context.Context, w *awsEnv) error {
 	if err := sleepContext(ctx, 3*time.Second); err != nil {
 		return err
 	}
-	return wantSuccessOrHandleExpired("hiding a message whose visibility has ended", q.changeVisibility(ctx, m, 10))
+	return wantSuccessOrHandleExpired("changing an expired visibility timeout", q.changeVisibility(ctx, m, 10))
 }
 
 // checkDeleteAfterExpiry verifies that on a standard queue, a delete made after the visibility timeout expires, but
@@ -246,9 +247,9 @@ func checkDeleteAfterExpiry(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if err := q.delete(ctx, m); err != nil {
-		return wantSuccessOrHandleExpired("deleting a message whose visibility has ended", err)
+		return wantSuccessOrHandleExpired("deleting a message after its visibility timeout", err)
 	}
-	return q.wantNoMessage(ctx, "after it was deleted", 3)
+	return q.wantNoMessage(ctx, "after the delete succeeded", 3)
 }
 
 // checkStaleHandle verifies that after a redelivery, calls with the old receipt handle are either accepted or rejected
@@ -262,14 +263,14 @@ func checkStaleHandle(ctx context.Context, w *awsEnv) error {
 	if err != nil {
 		return err
 	}
-	if err := wantSuccessOrHandleExpired("hiding with an older handle",
+	if err := wantSuccessOrHandleExpired("changing visibility with a stale handle",
 		q.changeVisibility(ctx, older, 20)); err != nil {
 		return err
 	}
-	if err := wantSuccessOrHandleExpired("deleting with an older handle", q.delete(ctx, older)); err != nil {
+	if err := wantSuccessOrHandleExpired("deleting with a stale handle", q.delete(ctx, older)); err != nil {
 		return err
 	}
-	return wantSuccessOrHandleExpired("deleting with the newest handle after that", q.delete(ctx, newer))
+	return wantSuccessOrHandleExpired("deleting with the current handle after using a stale one", q.delete(ctx, newer))
 }
 
 // isHandleExpired reports whether err indicates an expired receipt handle, mirroring adapters/sqs/errors.go. SQS also

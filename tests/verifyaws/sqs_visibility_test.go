@@ -53,7 +53,7 @@ func TestSameRuleAsTheAdapter(t *testing.T) {
 					mine := isHandleExpired(q.changeVisibility(h.Context(), sqsMessage{ReceiptHandle: new("x")}, 10))
 					adapters := errors.Is(source.Extend(h.Context(), ms[0]), contract.ErrNotHeld)
 					if mine != adapters {
-						h.Errorf("the checks take it for a lost message: %v, the adapter does: %v", mine, adapters)
+						h.Errorf("isHandleExpired = %v, want %v to match the adapter", mine, adapters)
 					}
 				})
 			})

@@ -77,11 +77,11 @@ func (t *scratchTable) checkActive(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if out.Table.TableStatus != types.TableStatusActive {
-		return fmt.Errorf("its status is %s", out.Table.TableStatus)
+		return fmt.Errorf("table status is %s", out.Table.TableStatus)
 	}
 	for _, x := range out.Table.GlobalSecondaryIndexes {
 		if x.IndexStatus != types.IndexStatusActive {
-			return fmt.Errorf("the status of its index %s is %q", aws.ToString(x.IndexName), x.IndexStatus)
+			return fmt.Errorf("index %s has status %q", aws.ToString(x.IndexName), x.IndexStatus)
 		}
 	}
 	return nil
@@ -162,16 +162,16 @@ func checkDescribeTable(ctx context.Context, w *awsEnv) error {
 	t := out.Table
 	switch {
 	case t.BillingModeSummary == nil || t.BillingModeSummary.BillingMode != types.BillingModePayPerRequest:
-		return factDisprovedf("the table's billing is %+v, not on demand", t.BillingModeSummary)
+		return factDisprovedf("the table's billing mode is %+v, want on-demand", t.BillingModeSummary)
 	case len(t.KeySchema) != 1 || aws.ToString(t.KeySchema[0].AttributeName) != "id" ||
 		len(t.AttributeDefinitions) != 3:
-		return factDisprovedf("the table's key is %+v", t.KeySchema)
+		return factDisprovedf("unexpected table key schema %+v", t.KeySchema)
 	case len(t.GlobalSecondaryIndexes) != 1:
-		return factDisprovedf("the table has %d indexes, not 1", len(t.GlobalSecondaryIndexes))
+		return factDisprovedf("the table has %d indexes, want 1", len(t.GlobalSecondaryIndexes))
 	}
 	x := t.GlobalSecondaryIndexes[0]
 	if len(x.KeySchema) != 2 || x.Projection == nil || x.Projection.ProjectionType != types.ProjectionTypeKeysOnly {
-		return factDisprovedf("the index is %+v with projection %+v", x.KeySchema, x.Projection)
+		return factDisprovedf("the index has key schema %+v with projection %+v", x.KeySchema, x.Projection)
 	}
 	return nil
 }
@@ -182,7 +182,7 @@ func checkCreateTableTwice(ctx context.Context, w *awsEnv) error {
 	if _, ok := errors.AsType[*types.ResourceInUseException](err); ok {
 		return nil
 	}
-	return wantErrorCode("a table of a name that is taken", err, "ResourceInUseException")
+	return wantErrorCode("creating a table that already exists", err, "ResourceInUseException")
 }
 
 // checkMissingTable verifies that calls on a nonexistent table fail with ResourceNotFoundException.
@@ -206,7 +206,7 @@ func checkDescribeTTL(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if d := before.TimeToLiveDescription; d != nil && d.TimeToLiveStatus != types.TimeToLiveStatusDisabled {
-		return factDisprovedf("the TTL of a new table is %q", d.TimeToLiveStatus)
+		return factDisprovedf("a new table has TTL status %q, want DISABLED", d.TimeToLiveStatus)
 	}
 	_, err = w.dynamo.UpdateTimeToLive(ctx, &dynamodb.UpdateTimeToLiveInput{
 		TableName: &w.table.name,
@@ -224,7 +224,7 @@ func checkDescribeTTL(ctx context.Context, w *awsEnv) error {
 	d := after.TimeToLiveDescription
 	if d == nil || aws.ToString(d.AttributeName) != "expires_at" ||
 		(d.TimeToLiveStatus != types.TimeToLiveStatusEnabling && d.TimeToLiveStatus != types.TimeToLiveStatusEnabled) {
-		return factDisprovedf("after it was switched on the description is %+v", d)
+		return factDisprovedf("after TTL was enabled, DescribeTimeToLive returned %+v", d)
 	}
 	return nil
 }
@@ -243,12 +243,12 @@ func checkExpiredItemReadable(ctx context.Context, w *awsEnv) error {
 		return err
 	}
 	if len(got) == 0 {
-		return factDisprovedf("an item that expired an hour ago is not there right after it was written")
+		return factDisprovedf("an item that expired an hour ago is missing immediately after it was written")
 	}
 	now := numberAttr(strconv.FormatInt(time.Now().Unix(), 10))
 	if err := w.putItemIf(ctx, it, "expires_at <= :t", dynamoItem{":t": now}); err != nil {
 		_, e := wantConditionFailed("", err)
-		return errors.Join(e, factDisprovedf("the condition of a write did not see the expired item"))
+		return errors.Join(e, factDisprovedf("a conditional write did not match the expired item"))
 	}
 	return nil
 }
