@@ -97,7 +97,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="ClaimonceDeadLetters"}', value: 1}
 
-  - name: a worker that has succeeded before its first scrape counts as healthy
+  - name: a worker that succeeded before its first scrape counts as healthy
     interval: 1m
     input_series:
       - series: 'claimonce_failing_widely{job="w", instance="a"}'
@@ -110,7 +110,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: an old worker creates a counter
+  - name: a long-running worker creates a counter
     interval: 1m
     input_series:
       - series: 'claimonce_start_time_seconds{job="w", instance="a"}'
@@ -123,7 +123,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="ClaimonceEffectContradicted"}', value: 1}
 
-  - name: a new Prometheus finds an old worker, and later misses a scrape
+  - name: a new Prometheus discovers a long-running worker and later misses a scrape
     interval: 1m
     input_series:
       - series: 'claimonce_start_time_seconds{job="w", instance="a"}'
@@ -191,7 +191,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 40}
 
-  - name: a worker restarts with the same instance and another label
+  - name: a worker restarts with the same instance but a different pod label
     interval: 1m
     input_series:
       - series: 'claimonce_start_time_seconds{job="w", instance="a", pod="1"}'
@@ -208,7 +208,7 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
-  - name: a new worker gets a label, and loses it again
+  - name: a new worker gains a label and then loses it
     interval: 1m
     input_series:
       - series: 'claimonce_start_time_seconds{job="w", instance="a"}'

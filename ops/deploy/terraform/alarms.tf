@@ -15,7 +15,7 @@ resource "aws_cloudwatch_metric_alarm" "throttled" {
   for_each = local.throttled
 
   alarm_name          = "${var.table_name}-throttled-${each.key}"
-  alarm_description   = "DynamoDB throttles the table of records: workers wait, and messages come again. Runbook: docs/runbooks.md#the-store-is-slow"
+  alarm_description   = "DynamoDB is throttling the records table, which delays workers and causes redeliveries. Runbook: docs/runbooks.md#the-store-is-slow"
   namespace           = "AWS/DynamoDB"
   metric_name         = each.value.metric
   dimensions          = merge({ TableName = aws_dynamodb_table.records.name }, each.value.dimensions)
@@ -34,7 +34,7 @@ resource "aws_cloudwatch_metric_alarm" "oldest_message" {
   for_each = var.queues
 
   alarm_name          = "${var.table_name}-oldest-message-${each.key}"
-  alarm_description   = "Messages wait too long: no worker runs, too few run, or a FIFO group is blocked. Runbook: docs/runbooks.md#claimoncemessageswaiting"
+  alarm_description   = "Messages are waiting too long: workers are down, there are too few of them, or a FIFO group is blocked. Runbook: docs/runbooks.md#claimoncemessageswaiting"
   namespace           = "AWS/SQS"
   metric_name         = "ApproximateAgeOfOldestMessage"
   dimensions          = { QueueName = aws_sqs_queue.work[each.key].name }
@@ -54,7 +54,7 @@ resource "aws_cloudwatch_metric_alarm" "no_progress" {
   for_each = var.queues
 
   alarm_name          = "${var.table_name}-no-progress-${each.key}"
-  alarm_description   = "The queue has messages, and none is finished: the provider or the store is down, or every message fails. Runbook: docs/runbooks.md#claimonceoperationsfailing"
+  alarm_description   = "The queue has messages, but none are finishing: the provider or the store is down, or every message is failing. Runbook: docs/runbooks.md#claimonceoperationsfailing"
   evaluation_periods  = var.no_progress_minutes
   comparison_operator = "GreaterThanOrEqualToThreshold"
   threshold           = var.no_progress_messages
@@ -106,7 +106,7 @@ resource "aws_cloudwatch_metric_alarm" "in_flight" {
   for_each = var.queues
 
   alarm_name          = "${var.table_name}-in-flight-${each.key}"
-  alarm_description   = "Half of SQS's limit of messages in flight is used. At the limit, all tenants stop. Runbook: docs/runbooks.md#too-many-messages-are-in-flight"
+  alarm_description   = "The queue has reached half of the SQS limit on in-flight messages. At the limit, delivery stops for all tenants. Runbook: docs/runbooks.md#too-many-messages-are-in-flight"
   namespace           = "AWS/SQS"
   metric_name         = "ApproximateNumberOfMessagesNotVisible"
   dimensions          = { QueueName = aws_sqs_queue.work[each.key].name }
@@ -126,7 +126,7 @@ resource "aws_cloudwatch_metric_alarm" "messages_rejected" {
   for_each = var.queues
 
   alarm_name          = "${var.table_name}-messages-rejected-${each.key}"
-  alarm_description   = "Most messages become dead letters. Runbook: docs/runbooks.md#claimoncemessagesrejected"
+  alarm_description   = "Most messages are being dead-lettered. Runbook: docs/runbooks.md#claimoncemessagesrejected"
   evaluation_periods  = 1
   comparison_operator = "GreaterThanOrEqualToThreshold"
   threshold           = 3

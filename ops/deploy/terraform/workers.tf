@@ -36,7 +36,7 @@ resource "aws_iam_policy" "worker" {
   lifecycle {
     precondition {
       condition     = local.policy_size[each.key] <= local.policy_limit
-      error_message = "The policy of the worker ${each.key} may exceed IAM's 6,144 characters. Leave out its tenants, or give it fewer operations or queues."
+      error_message = "The policy for worker ${each.key} may exceed IAM's limit of 6,144 characters. Omit the worker's tenants, or give it fewer operations or queues."
     }
   }
 

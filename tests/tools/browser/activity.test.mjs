@@ -24,7 +24,7 @@ test('activity', async (t) => {
     'with JavaScript': { viewport: { width: 1120, height: 720 } },
     'on a phone without JavaScript': { viewport: { width: 375, height: 720 }, javaScriptEnabled: false },
   })) {
-    await t.test(`a retry is found, and its timeline shown, ${name}`, async (t) => {
+    await t.test(`a user can find a retried operation and view its timeline ${name}`, async (t) => {
       const [url] = await start(t, './examples/oncall', [], /http:\S+/);
       const page = await open(t, browser, url, options);
       await link(page, 'Activity').click();

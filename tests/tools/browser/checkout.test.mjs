@@ -33,7 +33,7 @@ test('checkout', async (t) => {
   });
 
   for (const [width, colorScheme] of [[1120, 'light'], [375, 'dark']]) {
-    await scenario(`the page tells of a timeout, ${width}`, 'tok_timeout', async (page) => {
+    await scenario(`the page explains a timeout, ${width}`, 'tok_timeout', async (page) => {
       await page.click('#pay');
       await shows(page, '#story', 'The reconciler found the charge');
       assert.deepEqual([...new Set(await panel(page, '#story strong').allTextContents())],
@@ -104,7 +104,7 @@ test('checkout', async (t) => {
     await page.click('#pay');
   });
 
-  await scenario('a stolen key reveals no receipt', 'tok_ok', async (page, t) => {
+  await scenario('a stolen key does not reveal the receipt', 'tok_ok', async (page, t) => {
     await page.click('#pay');
     await status(page, 'paid');
     const thief = await open(t, browser, url);

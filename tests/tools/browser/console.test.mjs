@@ -161,7 +161,7 @@ test('console', async (t) => {
     assert.equal(await refreshesAfterTenSeconds(), 1);
   });
 
-  await t.test('rules 8 to 10: a failed refresh says so, and a late response keeps the selection', async () => {
+  await t.test('rules 8 to 10: a failed refresh shows a warning, and a late response keeps the selection', async () => {
     await page.goto(home);
     await page.route(home, (route) => route.abort(), { times: 1 });
     await refreshesAfterTenSeconds();
@@ -174,7 +174,7 @@ test('console', async (t) => {
     assert.ok(await box.isChecked());
   });
 
-  await t.test('a refresh brings new rows and marks the title', async () => {
+  await t.test('a refresh loads new rows and highlights the title', async () => {
     await page.goto(home);
     await link(page, 'order-17').evaluate((element) => element.remove());
     await refreshesAfterTenSeconds();
@@ -182,7 +182,7 @@ test('console', async (t) => {
     assert.ok(await page.locator('.news h1').isVisible());
   });
 
-  await t.test('keys move, select and open, and can be turned off', async () => {
+  await t.test('keyboard shortcuts navigate, select and open rows, and can be turned off', async () => {
     await page.goto(home);
     await page.keyboard.type('jjkx');
     assert.ok(await page.getByRole('checkbox').first().isChecked());
@@ -220,7 +220,7 @@ test('console', async (t) => {
     await page.getByText('came from another site').waitFor();
   });
 
-  await t.test('an unknown refund is terminated only with a tick', async () => {
+  await t.test('terminating a refund with an unknown outcome requires checking the box', async () => {
     await page.goto(home);
     await page.getByLabel('Select order-19').check();
     await see(page, 'need you', 'selected');

@@ -28,7 +28,7 @@ export async function start(t, folder, args, ready) {
     const match = line.match(ready);
     if (match) return match;
   }
-  assert.fail(`${folder} ended before it printed ${ready}`);
+  assert.fail(`${folder} exited before printing ${ready}`);
 }
 
 // launch starts the browser that CHROMIUM names, or else the first one on PATH.

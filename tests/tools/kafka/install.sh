@@ -26,7 +26,7 @@ main() {
   retry fetch "$fresh" >&2
   [ "${1:-}" != lock ] || sums "$fresh" >"$LOCK"
   if ! diff "$LOCK" <(sums "$fresh") >&2; then
-    printf 'the jars are not those of %s; if pom.xml was changed: bash tests/tools/kafka/install.sh lock\n' "$LOCK" >&2
+    printf 'the jars do not match %s; if pom.xml changed, run: bash tests/tools/kafka/install.sh lock\n' "$LOCK" >&2
     return 1
   fi
   # Another run may have been faster; its jars are as good, and a broker may be reading them.

@@ -42,7 +42,7 @@ up() {
   esac
   case $nodes in 1 | 3) ;; *) usage ;; esac
   if [ -e "$DIR/base" ]; then
-    printf 'there is a cluster in %s already; its variables: kafka.sh status, its end: kafka.sh down\n' "$DIR" >&2
+    printf 'a cluster already exists in %s; inspect it with kafka.sh status or remove it with kafka.sh down\n' "$DIR" >&2
     return 1
   fi
   command -v java >/dev/null || { printf 'Java 17 or newer is needed to run Kafka\n' >&2; return 1; }
@@ -122,7 +122,7 @@ for first in firsts:
     if all(free(first + i) for i in range(count)):
         print(first)
         sys.exit()
-sys.exit(f"no {count} free ports in a row from {firsts[0]}")
+sys.exit(f"could not find {count} consecutive free ports starting at {firsts[0]}")
 END
 }
 

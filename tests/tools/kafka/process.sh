@@ -39,7 +39,7 @@ await() { # NODE
   port=$(plain_port "$(cat "$DIR/base")" "$1")
   until responds "$port"; do
     if ! pid_of "$1" >/dev/null || [ "$SECONDS" -ge "$deadline" ]; then
-      printf 'Kafka node %d did not respond on port %d; the end of its log:\n' "$1" "$port" >&2
+      printf 'Kafka node %d did not respond on port %d; last lines of its log:\n' "$1" "$port" >&2
       tail -n 30 "$DIR/node$1/log" >&2
       return 1
     fi
@@ -56,7 +56,7 @@ responds() { # PORT
 }
 
 start_node() {
-  if pid_of "$1" >/dev/null; then printf 'node %d runs already\n' "$1" >&2; return 1; fi
+  if pid_of "$1" >/dev/null; then printf 'node %d is already running\n' "$1" >&2; return 1; fi
   launch "$1"
   await "$1"
 }
@@ -82,7 +82,7 @@ resume_node() { signal_node "$1" CONT; }
 
 signal_node() { # NODE SIGNAL
   local pid
-  pid=$(pid_of "$1") || { printf 'node %d does not run\n' "$1" >&2; return 1; }
+  pid=$(pid_of "$1") || { printf 'node %d is not running\n' "$1" >&2; return 1; }
   kill "-$2" "$pid"
 }
 

@@ -26,7 +26,7 @@ variables {
   workers       = { refunds = { operations = ["refund"], queues = ["refunds"] } }
 }
 
-run "a_worker_writes_its_history_but_no_decision" {
+run "a_worker_can_write_its_history_but_not_decisions" {
   assert {
     condition = [
       for s in jsondecode(aws_iam_policy.worker["refunds"].policy).Statement : [s.Action, s.Condition]
@@ -37,13 +37,13 @@ run "a_worker_writes_its_history_but_no_decision" {
           "dynamodb:LeadingKeys" = ["*6:refund*", "outcomes-*", "dropped"]
         } },
     ]]
-    error_message = "A worker must write its own history, and must neither read the trail nor write to the decisions."
+    error_message = "A worker must be able to write its own history, but not to read the audit trail or write decisions."
   }
   assert {
     condition = !anytrue([
       for p in concat(values(aws_iam_policy.worker), values(aws_iam_policy.role)) : strcontains(p.policy, "kms:")
     ])
-    error_message = "Without a key of the user's, no policy names KMS."
+    error_message = "Policies must not include KMS actions unless kms_key_arn is set."
   }
 }
 
@@ -69,7 +69,7 @@ run "every_role_may_use_the_tables_key" {
         for s in jsondecode(p.policy).Statement : [s.Action, s.Condition] if s.Resource == [var.kms_key_arn]
       ] == [[["kms:Decrypt"], { StringLike = { "kms:ViaService" = "dynamodb.*.amazonaws.com" } }]]
     ])
-    error_message = "Each role must decrypt with the table's key, and only through DynamoDB."
+    error_message = "Each role must be able to decrypt with the table's key, but only through DynamoDB."
   }
 }
 
@@ -82,7 +82,7 @@ run "the_bound_covers_the_largest_policy" {
   }
   assert {
     condition     = length(aws_iam_policy.worker["refunds"].policy) <= local.policy_size["refunds"]
-    error_message = "The policy has grown beyond its bound: raise the numbers in policy_size."
+    error_message = "The policy exceeds its estimated upper bound: raise the numbers in policy_size."
   }
 }
 

@@ -13,7 +13,7 @@ run "by_default_nothing_is_warmed_or_read" {
   command = plan
   assert {
     condition     = length(flatten(values(local.warm_increase))) == 0 && length(data.aws_dynamodb_tables.existing) == 0
-    error_message = "Warm throughput costs money and needs ListTables, so the user must ask for it."
+    error_message = "Warm throughput must be opt-in, because it costs money and requires ListTables."
   }
 }
 

@@ -66,7 +66,7 @@ public final class Contender {
   private static void handle(byte[] body) {
     try {
       if (JSON.readValue(body, Refund.class).charge().isEmpty()) {
-        throw new IllegalArgumentException("a refund of nothing");
+        throw new IllegalArgumentException("refund has no charge");
       }
     } catch (Throwable e) { // the library would try again for ever, and say so in a log that nobody reads
       e.printStackTrace();
