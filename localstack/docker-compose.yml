@@ -1,6 +1,6 @@
 # SQS, SNS, DynamoDB and Kafka, reachable only from this machine. Use make up, make up ARGS=kafka, and make down.
 #
-# README.md lists other AWS emulators. The default needs no account; LocalStack needs one from 2026.03 on.
+# README.md lists other AWS emulators. The default one needs no account, whereas LocalStack 2026.03 and later do.
 name: claimonce
 
 services:
@@ -10,16 +10,16 @@ services:
       - "127.0.0.1:${CLAIMONCE_EMULATOR_PORT:-4566}:4566"
     environment:
       SERVICES: sqs,sns,dynamodb
-      # ministack: records outlive `make down`.
+      # For ministack: keep the records after `make down`.
       PERSIST_STATE: "1"
       STATE_DIR: /var/lib/localstack/ministack
-      # LocalStack: queue URLs that need no name to resolve; tables shared by all credentials and regions.
+      # For LocalStack: use queue URLs that need no DNS lookup, and share tables across credentials and regions.
       SQS_ENDPOINT_STRATEGY: path
       DYNAMODB_SHARE_DB: "1"
     volumes:
       - data:/var/lib/localstack
     healthcheck:
-      # The default image has Python and no curl, LocalStack has both, floci has curl alone.
+      # Try both Python and curl: the default image has only Python, floci has only curl, and LocalStack has both.
       test:
         - CMD-SHELL
         - >-
@@ -31,12 +31,12 @@ services:
       start_period: 2s
 
   kafka:
-    # The version that CI runs, from its jars and with these very settings.
+    # CI runs this same version with the same settings, but directly from the jars.
     image: "apache/kafka:${CLAIMONCE_KAFKA_TAG:-4.4.0}"
     ports:
       - "127.0.0.1:9092:9092"
     environment:
-      # Broker and controller in one, of a cluster of one.
+      # A single node acts as both broker and controller.
       CLUSTER_ID: Y2xhaW1vbmNlLWxvY2FsMQ
       KAFKA_NODE_ID: "1"
       KAFKA_PROCESS_ROLES: broker,controller
@@ -50,7 +50,7 @@ services:
       KAFKA_TRANSACTION_STATE_LOG_MIN_ISR: "1"
       KAFKA_SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR: "1"
       KAFKA_SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR: "1"
-      # A topic whose name is mistyped is an error, as on most clusters; a first worker does not wait for others.
+      # Make a mistyped topic name an error, as on most clusters, and let a group's first worker start immediately.
       KAFKA_AUTO_CREATE_TOPICS_ENABLE: "false"
       KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS: "0"
       KAFKA_LOG_DIRS: /var/lib/kafka/data
@@ -58,7 +58,8 @@ services:
     volumes:
       - kafka:/var/lib/kafka/data
     healthcheck:
-      # A broker responds to ApiVersions once it can serve. The image's own tools would start a JVM each time.
+      # Send a raw ApiVersions request, which a broker answers once it is ready. The image's own tools would start a JVM
+      # for every check.
       test:
         - CMD
         - bash

@@ -1,6 +1,6 @@
 """Runs LocalStack's SQS and SNS without a container, on 127.0.0.1. For more, set SERVICES=sqs,sns,s3,events.
 
-It sends no usage reports and downloads nothing. So it has no DynamoDB, which LocalStack would have to download.
+It sends no usage reports and downloads nothing. DynamoDB is unavailable because LocalStack would have to download it.
 """
 
 import argparse
@@ -10,7 +10,7 @@ import tempfile
 
 from twisted.internet import endpoints
 
-# LocalStack hands Twisted only the port, so it would listen on every interface whatever GATEWAY_LISTEN says.
+# LocalStack passes only the port to Twisted, which would then listen on every interface regardless of GATEWAY_LISTEN.
 endpoints.TCP4ServerEndpoint = functools.partial(endpoints.TCP4ServerEndpoint, interface="127.0.0.1")
 
 parser = argparse.ArgumentParser(description=__doc__)
@@ -29,6 +29,6 @@ with tempfile.TemporaryDirectory(prefix="localstack-") as folder:
         DNS_ADDRESS="0",
         FILESYSTEM_ROOT=folder,
     )
-    from localstack.runtime.main import main  # It reads the variables when it is imported.
+    from localstack.runtime.main import main  # Imported late because it reads the environment on import.
 
     main()

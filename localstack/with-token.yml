@@ -1,5 +1,5 @@
-# Adds to docker-compose.yml: make up LOCALSTACK_TAG=...
-# The image's name is fixed here, so that no other image receives the token.
+# Override file for docker-compose.yml, used by make up LOCALSTACK_TAG=<tag>. The image name is hardcoded so that no
+# other image can receive the token.
 services:
   aws:
     image: "localstack/localstack:${LOCALSTACK_TAG:?choose a tag}"

@@ -1,4 +1,4 @@
-# A user's configuration. The test copies the module beside it, and the provider reads AWS_ENDPOINT_URL.
+# A typical user configuration. The test copies the module next to this file, and the provider reads AWS_ENDPOINT_URL.
 provider "aws" {}
 
 variable "warm_write_units" {
@@ -40,7 +40,7 @@ module "claimonce" {
   }
 }
 
-# Each policy gets a user who has no other permission.
+# Create one user per policy, with no other permissions.
 locals {
   policies = merge(module.claimonce.policy_arns, module.claimonce.worker_policy_arns)
 }

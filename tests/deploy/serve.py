@@ -1,4 +1,4 @@
-"""Starts ministack with three rules of AWS that it lacks, and logs each IAM decision for the test.
+"""Starts ministack patched with three AWS behaviors that it lacks, and logs each IAM decision for the test.
 
 ministack still checks the signature, finds the caller's policies and evaluates them.
 """
@@ -13,7 +13,7 @@ NEW_INDEX = {"ReadUnitsPerSecond": 12000, "WriteUnitsPerSecond": 4000, "Status":
 
 
 def around(module, name):
-    """Replaces a function of ministack with the decorated one, whose first argument is the original."""
+    """Replaces a ministack function with the decorated one, which receives the original as its first argument."""
     def replace(wrapper):
         setattr(module, name, functools.partial(wrapper, getattr(module, name)))
         return wrapper
@@ -22,13 +22,16 @@ def around(module, name):
 
 @around(iam_actions, "dynamodb_service_context")
 def add_leading_keys(original, body):
-    """Without dynamodb:LeadingKeys, every ForAllValues condition would hold. No policy limits the keys of a query."""
+    """Adds dynamodb:LeadingKeys, without which every ForAllValues condition would pass.
+
+    Queries are skipped because no policy restricts their keys.
+    """
     request = json.loads(body)
     parts = [request]
     for entries in [request.get("TransactItems", []), *request.get("RequestItems", {}).values()]:
         parts += [part for entry in entries for part in entry.values()]
     items = [part[field] for part in parts for field in ("Item", "Key") if field in part]
-    # "id" is the partition key of the records, and "operation" that of the audit table.
+    # The partition key is "id" in the records table and "operation" in the audit table.
     keys = [item["operation" if "entry_at" in item else "id"]["S"] for item in items]
     return original(body) | ({"dynamodb:LeadingKeys": keys} if keys else {})
 
@@ -43,13 +46,13 @@ def authorize_batches_as_single_calls(original, service, *request):
 @around(dynamodb, "_create_table")
 @around(dynamodb, "_update_table")
 def keep_warm_throughput(original, request):
-    """ministack accepts a warm throughput, but forgets it."""
+    """Stores the warm throughput, which ministack accepts but discards."""
     response = original(request)
     if response[0] != 200:
         return response
     table = dynamodb._tables[request["TableName"]]
     indexes = {index["IndexName"]: index for index in table.get("GlobalSecondaryIndexes", [])}
-    for index in indexes.values():  # The provider waits for this, which AWS reports for every index.
+    for index in indexes.values():  # AWS reports this field for every index, and the provider waits for it.
         index.setdefault("WarmThroughput", NEW_INDEX)
     updates = request.get("GlobalSecondaryIndexUpdates", [])
     if any("Delete" in update for update in updates):

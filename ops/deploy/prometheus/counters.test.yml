@@ -1,5 +1,5 @@
-# Run by promtool: each event counts once, whenever its worker is scraped.
-# A test begins at time 0, so a worker with a negative start time is older than its Prometheus.
+# promtool tests that check that each event is counted once, no matter when its worker is scraped. Tests begin at time
+# 0, so a negative start time means that the worker started before Prometheus did.
 rule_files: [claimonce.rules.yml]
 evaluation_interval: 30s
 group_eval_order: [claimonce-counters, claimonce-ratios, claimonce-pages, claimonce-tickets]

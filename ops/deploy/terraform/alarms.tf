@@ -1,9 +1,9 @@
-# Alarms on what AWS itself can see. tests/deploy/alerts lists the failures, and plays each of them against this file.
-# Only the workers know what became of an operation: see ops/deploy/prometheus.
+# Alarms on the metrics that AWS publishes. tests/deploy/alerts lists the failure scenarios and tests each one against
+# this file. For alerts on operation outcomes, which only the workers know, see ops/deploy/prometheus.
 locals {
   ticket_actions = var.ticket_actions == null ? var.alarm_actions : var.ticket_actions
 
-  # Of the table, and of its index: one that is throttled holds up the writes of the table.
+  # Monitor the index as well as the table, because a throttled index also blocks writes to the table.
   throttled = {
     reads  = { metric = "ReadThrottleEvents", dimensions = {} }
     writes = { metric = "WriteThrottleEvents", dimensions = {} }
@@ -29,7 +29,8 @@ resource "aws_cloudwatch_metric_alarm" "throttled" {
   ok_actions          = local.ticket_actions
 }
 
-# This sees messages that nobody receives. A standard queue leaves a message out of the age after three receives.
+# Detects messages that are not being received. On a standard queue, the age metric excludes a message once it has been
+# received three times.
 resource "aws_cloudwatch_metric_alarm" "oldest_message" {
   for_each = var.queues
 
@@ -48,8 +49,8 @@ resource "aws_cloudwatch_metric_alarm" "oldest_message" {
   ok_actions          = var.alarm_actions
 }
 
-# This sees messages that are received again and again. It counts the messages in the queue and not the receives,
-# because a retry can be an hour away.
+# Detects messages that are received repeatedly but never finish. It counts queued messages rather than receives,
+# because retries can be an hour apart.
 resource "aws_cloudwatch_metric_alarm" "no_progress" {
   for_each = var.queues
 
@@ -99,9 +100,10 @@ resource "aws_cloudwatch_metric_alarm" "no_progress" {
   }
 }
 
-# A message that waits for its retry is in flight. At about 120,000 of them, SQS delivers nothing more to any tenant,
-# and a long poll reports no error. One data point is enough, because 500 failures a second use up the second half
-# in two minutes. A lower threshold, or one on growth, would page when a large fleet starts on a backlog.
+# Messages waiting for a retry count as in flight. At about 120,000 in-flight messages, SQS stops delivering for all
+# tenants, and long polls report no error. The alarm fires on a single data point because 500 failures per second would
+# use up the remaining half of the limit in two minutes. A lower threshold, or one based on growth, would page whenever
+# a large fleet started on a backlog.
 resource "aws_cloudwatch_metric_alarm" "in_flight" {
   for_each = var.queues
 
@@ -121,7 +123,8 @@ resource "aws_cloudwatch_metric_alarm" "in_flight" {
   ok_actions          = var.alarm_actions
 }
 
-# A worker sends each dead letter and then deletes its message. This fires even while old dead letters keep the next alarm on.
+# Compares dead letters with all deleted messages, since a worker deletes each message after dead-lettering it. This
+# alarm can fire even while old messages keep the dead_letters alarm active.
 resource "aws_cloudwatch_metric_alarm" "messages_rejected" {
   for_each = var.queues
 

@@ -1,11 +1,11 @@
-# The command line changes nothing on AWS without this table. Its keys are those of package ops/audit/dynamoaudit.
+# The CLI refuses to make changes on AWS without this table. Package ops/audit/dynamoaudit defines its key schema.
 resource "aws_dynamodb_table" "audit" {
   name                        = local.table_names.audit
   billing_mode                = "PAY_PER_REQUEST"
   hash_key                    = "operation"
   range_key                   = "entry_at"
   deletion_protection_enabled = var.deletion_protection
-  stream_enabled              = length(var.replica_regions) > 0 # replicas are fed by it
+  stream_enabled              = length(var.replica_regions) > 0 # required for replication
   stream_view_type            = length(var.replica_regions) > 0 ? "NEW_AND_OLD_IMAGES" : null
 
   attribute {
@@ -43,7 +43,8 @@ resource "aws_dynamodb_table" "audit" {
     }
   }
 
-  # A failover is audited too, while the main region may be down. Entries never change, so replicas cannot disagree.
+  # The table is replicated because a failover must be audited even if the main region is down. Entries are immutable,
+  # so replicas cannot conflict.
   dynamic "replica" {
     for_each = var.replica_regions
     content {

@@ -1,9 +1,11 @@
-# The settings are in queues.json, with which a test runs a worker and its check of the queue.
-# FIFO queues always have high throughput. SQS then deduplicates only within a group, but workers deduplicate by key.
+# The settings are in queues.json so that a test can run a worker, including its queue check, against them. FIFO queues
+# always use high-throughput mode. SQS then deduplicates only within a message group, but workers still deduplicate by
+# key.
 locals {
   settings = jsondecode(file("${path.module}/queues.json"))
 
-  # The dead letters of refunds go to refunds-dlq, those of refunds.fifo to refunds-dlq.fifo: SQS wants both of one kind.
+  # SQS requires a dead-letter queue to be of the same type as its source queue, so refunds gets refunds-dlq and
+  # refunds.fifo gets refunds-dlq.fifo.
   dead_letters = {
     for name in var.queues : name => endswith(name, ".fifo") ? "${trimsuffix(name, ".fifo")}-dlq.fifo" : "${name}-dlq"
   }
@@ -40,7 +42,7 @@ resource "aws_sqs_queue" "work" {
   })
 }
 
-# By default, any queue of the account can add dead letters, which a redrive would then give to the worker.
+# By default, any queue in the account could send its dead letters here, and a redrive would deliver them to the worker.
 resource "aws_sqs_queue_redrive_allow_policy" "dead_letters" {
   for_each = var.queues
 

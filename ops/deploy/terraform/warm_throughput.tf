@@ -1,9 +1,9 @@
-# DynamoDB raises a table's warm throughput as its traffic grows, and cannot lower it. Given a value below the current
-# one, the AWS provider replaces the table or the index, and without its records every old message would run again.
-# So the module reads the current values, and gives the provider a value only to raise one.
+# DynamoDB raises a table's warm throughput as traffic grows and can never lower it. Given a value below the current
+# one, the AWS provider replaces the table or the index, and losing the records would let every old message run again.
+# The module therefore reads the current values and passes a value to the provider only if it is an increase.
 # https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/warm-throughput.html
 
-# Reading a missing table is an error, so the list comes first.
+# List the tables first, because reading a table that does not exist is an error.
 data "aws_dynamodb_tables" "existing" {
   count = var.warm_write_units > local.new_table.writes ? 1 : 0
 }
@@ -30,7 +30,7 @@ locals {
     ])
   }
 
-  # The reads are repeated, because the provider takes an index's missing value for a decrease.
+  # Specify the read units too, because the provider treats a missing value on an index as a decrease.
   warm_increase = {
     for name, now in local.warm_now : name => (
       var.warm_write_units > max(local.new_table.writes, now[*].write_units_per_second...)

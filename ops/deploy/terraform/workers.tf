@@ -2,10 +2,10 @@
 locals {
   worker_roles = { for name, worker in var.workers : name => local.roles[worker.only_jobs ? "job" : "worker"] }
 
-  # IAM cannot limit a scan to some keys.
+  # Scan is granted separately because IAM cannot restrict it to specific keys.
   scan = ["dynamodb:Scan"]
 
-  # A record's id starts with tenant and operation, each after its length: 4:acme6:refund.
+  # A record id starts with the tenant and the operation, each prefixed with its length: 4:acme6:refund.
   record_ids = {
     for name, worker in var.workers : name => flatten([
       for operation in worker.operations : [
@@ -46,7 +46,7 @@ resource "aws_iam_policy" "worker" {
       {
         Action   = setsubtract(local.worker_roles[each.key].table, local.scan)
         Resource = local.resources.table
-        # ForAllValues also admits calls that name no key, such as DescribeTable.
+        # ForAllValues also allows calls that have no key, such as DescribeTable.
         # https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/specifying-conditions.html
         Condition = { "ForAllValues:StringLike" = { "dynamodb:LeadingKeys" = local.leading_keys[each.key] } }
       },
@@ -69,7 +69,7 @@ resource "aws_iam_policy" "worker" {
         Resource = local.resources.index
       },
       {
-        # A worker reads which region is active, but cannot switch it.
+        # A worker can read the active region but cannot change it.
         Action    = ["dynamodb:GetItem"]
         Resource  = local.resources.table
         Condition = { "ForAllValues:StringEquals" = { "dynamodb:LeadingKeys" = ["~region"] } }

@@ -1,4 +1,4 @@
-"""Sends a refund with one of the usual mistakes. Usage: mistakes.py QUEUE_URL MISTAKE"""
+"""Sends a refund with a common producer mistake. Usage: mistakes.py QUEUE_URL MISTAKE"""
 
 import json
 import sys
@@ -9,11 +9,11 @@ import boto3
 queue_url, mistake = sys.argv[1:]
 body = {"order": "café-17", "cents": 1200}
 attributes = {"Idempotency-Key": "refund-17"}
-if mistake == "time without a zone":  # as datetime.utcnow().isoformat() writes it
+if mistake == "time without a zone":  # like datetime.utcnow().isoformat()
     attributes["Operation-Created-At"] = datetime.now(timezone.utc).replace(tzinfo=None).isoformat()
-elif mistake == "key in quotes":  # as json.dumps writes a string
+elif mistake == "key in quotes":  # like json.dumps applied to a string
     attributes["Idempotency-Key"] = '"refund-17"'
-elif mistake == "added null":  # as dataclasses.asdict writes a new optional field
+elif mistake == "added null":  # like dataclasses.asdict with a new optional field
     body["note"] = None
 else:
     sys.exit(f"unknown mistake: {mistake}")

@@ -1,11 +1,11 @@
-// Recent activity and an operation's timeline, on the day that examples/oncall stages.
+// Tests the Activity page and an operation's timeline, using the day of traffic that examples/oncall simulates.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { launch, open, screenshot, start } from './harness.mjs';
 
 const link = (page, name) => page.getByRole('link', { name }).first();
 
-// see waits for a page, checks that it fits the window's width, and takes a picture in each theme.
+// see waits for a page, checks that it fits the window's width, and takes a screenshot in each theme.
 async function see(page, title, name) {
   await page.getByRole('heading', { name: title, level: 1 }).waitFor();
   await page.waitForLoadState();

@@ -1,4 +1,4 @@
-// The page of examples/checkout, with its real processes. The provider counts the charges.
+// Tests the examples/checkout page against the example's real processes. Charges are counted at the provider.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setTimeout } from 'node:timers/promises';
@@ -19,7 +19,7 @@ test('checkout', async (t) => {
   const browser = await launch(t);
   const get = async (path) => (await fetch(url + path)).json();
 
-  // scenario expects exactly one new charge, under whatever key, and its receipt on the page.
+  // scenario runs play and expects exactly one new charge across all keys, with its receipt shown on the page.
   const scenario = (name, card, play, options) => t.test(name, async (t) => {
     const before = (await get('/provider/payments')).length;
     const page = await open(t, browser, url, options);

@@ -1,4 +1,4 @@
-// The console, on the incident that examples/oncall stages. "Rule N" refers to ops/console/console_test.go.
+// Tests the console on the incident that examples/oncall simulates. "Rule N" refers to ops/console/console_test.go.
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
 import { launch, open, screenshot, start } from './harness.mjs';
@@ -22,7 +22,7 @@ async function see(page, title, name) {
   await screenshot(page, `console-${name}-${width}`);
 }
 
-// resolve asks the provider about an order, and tells the console the result. It returns the provider's address.
+// resolve looks up an order at the provider and records the result in the console. It returns the provider's URL.
 async function resolve(page, order) {
   await link(page, order).click();
   await see(page, order, order);
@@ -41,7 +41,8 @@ async function resolve(page, order) {
   return provider;
 }
 
-// poll presses a button that receives dead letters. On a busy machine a poll can end before both have arrived.
+// poll polls until both dead letters are shown and returns the number of extra polls. On a busy machine, one poll can
+// finish before both have arrived.
 async function poll(page, operation) {
   const review = page.locator(`button[value=${operation}]`);
   await Promise.all([page.waitForEvent('load'), review.click()]);
@@ -53,7 +54,7 @@ async function poll(page, operation) {
   return again;
 }
 
-// redrive sends both refunds back, and returns how many clicks that took.
+// redrive redrives both refunds and returns the number of clicks that it took.
 async function redrive(page) {
   let clicks = 0;
   const locator = Object.getPrototypeOf(page.locator('main'));
@@ -89,7 +90,7 @@ async function finishPayouts(page) {
   await see(page, 'No key', 'body');
   await button(page, 'Preview the redrive').click();
   await page.getByText('Nothing has been changed yet').waitFor();
-  assert.equal(await page.getByText('can take effect twice').count(), 0); // It never ran.
+  assert.equal(await page.getByText('can take effect twice').count(), 0); // The payout never ran.
   await confirmRedrive(page);
 
   await page.getByRole('searchbox').fill(payout);
@@ -139,7 +140,7 @@ test('console', async (t) => {
   await page.addInitScript(() => {
     const { fetch } = window;
     window.refreshes = 0;
-    window.fetch = (url) => (window.refreshes++, fetch(url)); // No timeout: this machine may be slow.
+    window.fetch = (url) => (window.refreshes++, fetch(url)); // Drop the timeout to allow for slow machines.
   });
   const refreshesAfterTenSeconds = async () => {
     await page.clock.runFor(10_000);
@@ -233,6 +234,6 @@ test('console', async (t) => {
     await heading(page, 'Done').waitFor();
     await link(page, 'order-19').click();
     await see(page, 'order-19', 'terminated');
-    assert.equal(await page.locator('.heading .badge').first().textContent(), 'Partial'); // Its credit note stands.
+    assert.equal(await page.locator('.heading .badge').first().textContent(), 'Partial'); // The credit note remains.
   });
 });

@@ -1,4 +1,4 @@
-// Shared by the browser tests. Everything that a function starts ends with the test t.
+// Helpers shared by the browser tests. Anything that they start is stopped when the test t finishes.
 import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
 import { on, once } from 'node:events';
@@ -11,7 +11,7 @@ import { chromium } from 'playwright-core';
 export const root = join(import.meta.dirname, '..', '..', '..');
 const patience = 120_000; // milliseconds; only a failing test waits this long
 
-// start builds and runs a Go program. It returns the first line of standard output that matches ready, as a match.
+// start builds and runs a Go program, waits for a line of standard output that matches ready, and returns the match.
 export async function start(t, folder, args, ready) {
   const dir = mkdtempSync(join(tmpdir(), 'claimonce-browser-'));
   process.once('exit', () => rmSync(dir, { recursive: true }));
@@ -31,7 +31,7 @@ export async function start(t, folder, args, ready) {
   assert.fail(`${folder} exited before printing ${ready}`);
 }
 
-// launch starts the browser that CHROMIUM names, or else the first one on PATH.
+// launch starts the browser at $CHROMIUM or, if that is unset, the first one found on PATH.
 export async function launch(t) {
   const executablePath = process.env.CHROMIUM ?? ['chromium', 'chromium-browser', 'google-chrome']
     .flatMap((name) => process.env.PATH.split(delimiter).map((dir) => join(dir, name)))
@@ -42,8 +42,8 @@ export async function launch(t) {
   return browser;
 }
 
-// open visits url with empty cookies and storage. A script error or a violated Content Security Policy fails the test.
-// The options are those of https://playwright.dev/docs/api/class-browser#browser-new-context.
+// open visits url with empty cookies and storage. A script error or a Content Security Policy violation fails the test.
+// For the options, see https://playwright.dev/docs/api/class-browser#browser-new-context.
 export async function open(t, browser, url, options = {}) {
   const context = await browser.newContext(options);
   context.setDefaultTimeout(patience);
@@ -61,7 +61,7 @@ export async function open(t, browser, url, options = {}) {
   return page;
 }
 
-// screenshot saves name.png in the folder that SCREENSHOTS names. Without that variable it does nothing.
+// screenshot saves name.png in the $SCREENSHOTS directory. It does nothing if that variable is unset.
 export async function screenshot(page, name) {
   const dir = process.env.SCREENSHOTS;
   if (dir) await page.screenshot({ path: join(dir, `${name}.png`), fullPage: true, animations: 'disabled' });

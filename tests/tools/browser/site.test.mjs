@@ -1,4 +1,4 @@
-// The documentation site: its search, its diagrams, and every page at a phone's width.
+// Tests the documentation site: search, diagrams, and the layout of every page on a phone.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -35,7 +35,7 @@ const searches = {
   'transactional outbox': 'outbox',
 };
 
-// serve publishes a folder below a path, as GitHub Pages does, and returns its URL.
+// serve serves a directory under a path prefix, as GitHub Pages does, and returns its URL.
 async function serve(t, dir) {
   const prefix = '/claimonce/';
   const types = { '.html': 'text/html', '.css': 'text/css', '.js': 'text/javascript', '.svg': 'image/svg+xml' };
@@ -73,7 +73,7 @@ function markdownOf(name) {
 // checkDiagrams waits for each diagram. The theme replaces a pre with a div only after Mermaid has drawn it.
 async function checkDiagrams(page, markdown) {
   for (const [i, [, source]] of [...markdown.matchAll(/```mermaid\n(.*?)```/gs)].entries()) {
-    await page.evaluate((text) => mermaid.parse(text), source); // This reports a syntax error without a timeout.
+    await page.evaluate((text) => mermaid.parse(text), source); // Fail fast on a syntax error instead of timing out.
     const { height } = await page.locator('div.mermaid').nth(i).boundingBox();
     assert.ok(height > 0, `diagram ${i + 1} is empty`);
   }

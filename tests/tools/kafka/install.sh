@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Fetches the broker's jars into the cache and prints their folder. Every jar must be the one that jars.sha256 names.
+# Downloads the broker's jars to the cache, verifies them against jars.sha256, and prints their directory.
 #
 #   bash tests/tools/kafka/install.sh        fetch what is missing
-#   bash tests/tools/kafka/install.sh lock   fetch anew and rewrite jars.sha256, after pom.xml was changed
+#   bash tests/tools/kafka/install.sh lock   fetch again and rewrite jars.sha256 after a change to pom.xml
 set -euo pipefail
 
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -21,7 +21,7 @@ main() {
   mkdir -p "${JARS%/*}"
   local fresh
   fresh=$(mktemp -d "$JARS.XXXXXX")
-  # shellcheck disable=SC2064 # the folder of now
+  # shellcheck disable=SC2064 # expand the path now, not when the trap runs
   trap "rm -rf '$fresh'" EXIT
   retry fetch "$fresh" >&2
   [ "${1:-}" != lock ] || sums "$fresh" >"$LOCK"
@@ -29,7 +29,7 @@ main() {
     printf 'the jars do not match %s; if pom.xml changed, run: bash tests/tools/kafka/install.sh lock\n' "$LOCK" >&2
     return 1
   fi
-  # Another run may have been faster; its jars are as good, and a broker may be reading them.
+  # If a concurrent run installed the jars first, keep them, because a broker may already be reading them.
   if [ "${1:-}" = lock ] || ! complete "$JARS"; then
     rm -rf "$JARS"
     mv "$fresh" "$JARS"
@@ -42,7 +42,7 @@ complete() { [ -d "$1" ] && (cd "$1" && sha256sum --check --status "$LOCK" 2>/de
 sums() { (cd "$1" && LC_ALL=C sha256sum -- *.jar); }
 
 fetch() { # FOLDER
-  # Maven remembers a failed download for a day, unless told to ask again.
+  # Without --update-snapshots, Maven caches a failed download for a day.
   mvn --batch-mode --quiet --update-snapshots --file "$HERE/pom.xml" dependency:copy-dependencies \
     -Dstyle.color=never -DincludeScope=runtime -DoutputDirectory="$1"
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A small Apache Kafka on 127.0.0.1 for tests: see README.md beside this file.
+# Runs a small Apache Kafka cluster on 127.0.0.1 for tests. See README.md in this directory.
 set -euo pipefail
 
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -49,7 +49,7 @@ up() {
   jars=$(bash "$HERE/install.sh")
   base=$(free_ports "$((3 * nodes + tls_ports))" ${CLAIMONCE_KAFKA_PORT:+"$CLAIMONCE_KAFKA_PORT"})
   mkdir -p "$DIR"
-  trap down EXIT # nothing of a start that failed stays behind
+  trap down EXIT # clean up if startup fails
   printf '%d\n' "$base" >"$DIR/base"
   printf '%s\n' "$jars" >"$DIR/jars"
   cluster=$(head -c 16 /dev/urandom | base64 | tr '+/' 'AB' | cut -c 1-22)
@@ -65,7 +65,7 @@ up() {
   exports
 }
 
-# All that the cluster held goes with it.
+# down kills the cluster and deletes all of its data.
 down() {
   local folder
   for folder in "$DIR"/node[1-3]; do
@@ -101,8 +101,8 @@ exports() {
   [ ! -d "$DIR/node1/tls" ] || tls_exports "$DIR/node1" "$base"
 }
 
-# free_ports N [FIRST] prints the first of N free ports in a row. Unless told which, it looks below those that the
-# kernel gives to outgoing connections: a node that was stopped must find its ports free again.
+# free_ports N [FIRST] prints the first of N consecutive free ports. Unless FIRST is given, it searches below the
+# kernel's ephemeral port range, so that a stopped node's ports are still free when it restarts.
 free_ports() {
   python3 - "$@" <<'END'
 import random, socket, sys

@@ -1,7 +1,7 @@
-# What one broker is told. The values serve tests: short time-outs are allowed, nothing waits for a second member.
+# Broker configuration, tuned for tests: short timeouts are allowed, and a new group does not wait for more members.
 # shellcheck shell=bash
 
-# Three ports a node, counted up from the first port of the cluster.
+# Each node uses three consecutive ports, counting from the cluster's base port.
 plain_port() { printf '%d' "$(($1 + 3 * ($2 - 1)))"; }
 sasl_port() { printf '%d' "$(($1 + 3 * ($2 - 1) + 1))"; }
 control_port() { printf '%d' "$(($1 + 3 * ($2 - 1) + 2))"; }
@@ -20,7 +20,7 @@ listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT
 inter.broker.listener.name=PLAINTEXT
 log.dirs=$folder/data
 
-# Whoever comes without SASL may do everything, the user restricted nothing until a test grants it.
+# Clients without SASL have full access. The user "restricted" has no permissions until a test grants them.
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:ANONYMOUS
 sasl.enabled.mechanisms=PLAIN
@@ -49,7 +49,7 @@ group.share.min.heartbeat.interval.ms=100
 group.share.heartbeat.interval.ms=500
 group.share.min.record.lock.duration.ms=1000
 
-# Brokers would wait 30 s for a paused controller before they ask for the new one.
+# By default, brokers wait 30 s for a paused controller before looking for the new one.
 controller.socket.timeout.ms=5000
 END
 }

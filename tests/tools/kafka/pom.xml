@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Names the jars of a Kafka broker for tests; install.sh fetches them. After a change: bash tests/tools/kafka/install.sh lock -->
+<!-- Jars for the test broker, fetched by install.sh. After a change, run: bash tests/tools/kafka/install.sh lock -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>com.github.claimonce</groupId>
@@ -16,7 +16,7 @@
       <artifactId>kafka_2.13</artifactId>
       <version>${kafka.version}</version>
     </dependency>
-    <!-- Kafka logs through slf4j 1.7; without a backend a broker that fails to start says nothing. -->
+    <!-- Kafka logs through slf4j 1.7; without a backend, a broker that fails to start prints no error. -->
     <dependency>
       <groupId>org.apache.logging.log4j</groupId>
       <artifactId>log4j-slf4j-impl</artifactId>

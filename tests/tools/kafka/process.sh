@@ -1,4 +1,4 @@
-# Starts, ends and asks after the processes of one cluster. kafka.sh sets DIR and HERE.
+# Starts, stops and inspects the processes of one cluster. kafka.sh sets DIR and HERE.
 # shellcheck shell=bash
 
 format() { # NODE CLUSTER
@@ -11,12 +11,12 @@ launch() { # NODE
   nohup java "-Xmx${CLAIMONCE_KAFKA_HEAP:-384m}" -XX:+UseSerialGC -Djava.net.preferIPv4Stack=true -Dorg.apache.logging.log4j.level=INFO \
     -cp "$(cat "$DIR/jars")/*" kafka.Kafka "$folder/server.properties" >>"$folder/log" 2>&1 </dev/null &
   printf '%d\n' "$!" >"$folder/pid"
-  # Until the child has become java, pid_of would take it for somebody else's, and down would leave it behind.
+  # Wait for the child to exec java. Until then, pid_of would not recognize it, and down would leave it running.
   until pid_of "$1" >/dev/null || ! kill -0 "$!" 2>/dev/null; do sleep 0.02; done
 }
 
-# pid_of prints the node's process id, if that process still is this node: ids are given anew, and a program of somebody
-# else must not be ended. A zombie has no command line and counts as ended.
+# pid_of prints the node's PID after checking its command line, because PIDs are reused and an unrelated process must
+# not be killed. A zombie has no command line, so it counts as exited.
 pid_of() { # NODE
   local pid
   pid=$(cat "$DIR/node$1/pid" 2>/dev/null) || return 1
@@ -33,7 +33,7 @@ state() { # NODE
   esac
 }
 
-# await asks for the API versions, which a broker reports only once the cluster has taken it in.
+# await waits for the node to answer an ApiVersions request, which it does only after joining the cluster.
 await() { # NODE
   local port deadline=$((SECONDS + ${CLAIMONCE_KAFKA_WAIT:-120}))
   port=$(plain_port "$(cat "$DIR/base")" "$1")
@@ -48,7 +48,7 @@ await() { # NODE
 }
 
 responds() { # PORT
-  # shellcheck disable=SC2016 # the inner shell's argument
+  # shellcheck disable=SC2016 # $1 is expanded by the inner shell
   timeout 5 bash -c '
     exec 3<>"/dev/tcp/127.0.0.1/$1" || exit 1
     printf "\0\0\0\x0a\0\x12\0\0\0\0\0\x01\xff\xff" >&3
@@ -61,7 +61,8 @@ start_node() {
   await "$1"
 }
 
-# stop_node lets the node hand over its partitions first; without a quorum it cannot, and is killed.
+# stop_node lets the node hand over its partitions before it exits. Without a quorum that is impossible, so the node is
+# killed after a timeout.
 stop_node() {
   local pid
   pid=$(pid_of "$1") || return 0

@@ -1,4 +1,4 @@
-# Two more listeners for a single node, both with a private CA. One requires a client certificate, and the other SCRAM.
+# Adds two TLS listeners with a private CA to a single node. One requires a client certificate, the other SCRAM.
 # shellcheck shell=bash
 
 mtls_address() { printf '127.0.0.1:%d' "$(($1 + 3))"; }

@@ -45,7 +45,7 @@ def github_anchors(page):
 
 
 class Site:
-    """Zensical's input files, and the errors that Zensical would not report."""
+    """Collects Zensical's input files and any errors that Zensical itself would not report."""
 
     def __init__(self, repo_url):
         self.repo_url = repo_url
@@ -123,7 +123,7 @@ def build(project, repo_url, output):
 
 
 def serve(project, repo_url, port):
-    """Follows edits to the pages. A broken link is only reported, since the page may be half written."""
+    """Serves the site with live reload. Broken links are reported but not fatal, since a page may be half written."""
     Site(repo_url).write(project)
     server = subprocess.Popen([*ZENSICAL, "serve", "--dev-addr", f"127.0.0.1:{port}"], cwd=project)
     reported = []

@@ -1,4 +1,4 @@
-# tests/deploy also changes the warm throughput of tables that exist.
+# Changing the warm throughput of existing tables is covered by tests/deploy.
 mock_provider "aws" {
   mock_data "aws_dynamodb_tables" {
     defaults = { names = ["orders"] }

@@ -17,11 +17,14 @@ import java.util.concurrent.atomic.AtomicLong;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
-/** Confluent's parallel consumer, order by key, with its defaults. It speaks as package task of the Go contenders does. */
+/**
+ * Benchmarks Confluent's Parallel Consumer with ordering by key and otherwise default settings. It uses the same input
+ * and output format as the Go contenders (see package task).
+ */
 public final class Contender {
   private static final ObjectMapper JSON = new ObjectMapper();
 
-  /** What a message asks for. */
+  /** The message payload. */
   public record Refund(String charge, int amount) {}
 
   public static void main(String[] args) throws Exception {
@@ -68,7 +71,7 @@ public final class Contender {
       if (JSON.readValue(body, Refund.class).charge().isEmpty()) {
         throw new IllegalArgumentException("refund has no charge");
       }
-    } catch (Throwable e) { // the library would try again for ever, and say so in a log that nobody reads
+    } catch (Throwable e) { // Exit, because the library would retry forever and its log is discarded.
       e.printStackTrace();
       System.exit(1);
     }

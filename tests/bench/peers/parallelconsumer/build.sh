@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Makes the contender on the JVM. Needs Java 17 or newer, and Maven to fetch the jars, each of which must be the one
-# that jars.sha256 names.
+# Builds the JVM contender. Requires Java 17 or newer, and Maven to fetch the jars, which are verified against
+# jars.sha256.
 #
-#   bash build.sh PROGRAM   what to start is written to PROGRAM, the rest to PROGRAM.d
-#   bash build.sh lock      rewrites jars.sha256, after pom.xml was changed
+#   bash build.sh PROGRAM   writes a launcher script to PROGRAM, and the jars and classes to PROGRAM.d
+#   bash build.sh lock      rewrites jars.sha256 after a change to pom.xml
 set -euo pipefail
 
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -13,7 +13,7 @@ main() {
   local jars
   if [ "$1" = lock ]; then
     jars=$(mktemp -d)
-    # shellcheck disable=SC2064 # the folder of now
+    # shellcheck disable=SC2064 # expand the path now, not when the trap runs
     trap "rm -rf '$jars'" EXIT
     fetch "$jars"
     (cd "$jars" && LC_ALL=C sha256sum -- *.jar) >"$LOCK"

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Names the jars of the contender on the JVM; build.sh fetches them. After a change: bash build.sh lock -->
+<!-- Dependencies of the JVM contender, fetched by build.sh. After changing them, run: bash build.sh lock -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>com.github.claimonce</groupId>
@@ -11,7 +11,7 @@
       <groupId>io.confluent.parallelconsumer</groupId>
       <artifactId>parallel-consumer-core</artifactId>
       <version>0.5.3.2</version>
-      <!-- Its own pom names further repositories, which Maven would ask for these; they are named below instead. -->
+      <!-- Its dependencies are listed below instead, so that Maven skips the extra repositories in its POM. -->
       <exclusions>
         <exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion>
       </exclusions>
