@@ -37,7 +37,7 @@ run "a_worker_can_write_its_history_but_not_decisions" {
           "dynamodb:LeadingKeys" = ["*6:refund*", "outcomes-*", "dropped"]
         } },
     ]]
-    error_message = "A worker must be able to write its own history, but not to read the audit trail or write decisions."
+    error_message = "A worker must be able to write its own history, but not read the audit trail or write decisions."
   }
   assert {
     condition = !anytrue([
