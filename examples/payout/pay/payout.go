@@ -99,7 +99,7 @@ type AcceptedTransfer struct {
 
 // A Bank is your client for the bank's API.
 type Bank interface {
-	// Transfer orders a transfer with a single request. It must wrap the error in dedupe.Permanent only if the bank
+	// Transfer orders a transfer with a single request. It wraps the error in dedupe.Permanent only if the bank
 	// declined the order.
 	Transfer(ctx context.Context, reference string, o Order) (id string, err error)
 	// Find looks up a transfer by reference, whatever its status. It must return an error if the result is uncertain.
