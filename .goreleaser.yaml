@@ -1,4 +1,4 @@
-# Builds the command line. To try it without publishing: goreleaser release --snapshot --clean
+# Builds the CLI. To try it without publishing: goreleaser release --snapshot --clean
 version: 2
 project_name: claimonce
 
@@ -7,7 +7,7 @@ git:
 
 builds:
   - dir: cmd/claimonce
-    env: [CGO_ENABLED=0, GOWORK=off] # Without go.work, the libraries have the versions that go install takes.
+    env: [CGO_ENABLED=0, GOWORK=off] # Ignore go.work, to build with the same dependency versions as go install.
     goos: [linux, darwin, windows]
     goarch: [amd64, arm64]
     flags: [-trimpath]

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs each fuzz target for a while: bash .ci/fuzz.sh 30s. go test takes only one target at a time.
+# Runs each fuzz target in turn, because go test can fuzz only one at a time. Usage: bash .ci/fuzz.sh 30s
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -9,7 +9,8 @@ fuzz() { # TARGET PACKAGE
   go test -run '^$' -fuzz "^$1\$" -fuzztime "$span" -fuzzminimizetime 10x "$2" </dev/null | tee "$said"
 }
 
-# Go before 1.27 now and then takes the end of its own time for a failure: https://go.dev/issue/75804. What it finds, it writes down.
+# Before Go 1.27, reaching -fuzztime is occasionally reported as a failure: https://go.dev/issue/75804. only_over
+# recognizes that case by the absence of a saved failing input, a panic or a test error.
 only_over() { grep -q '^ *context deadline exceeded$' "$said" && ! grep -qE 'Failing input written|panic:|_test\.go:' "$said"; }
 
 found=0 inputs=0

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Rewrites golden files: runs the tests of every package that defines a flag -rewrite with it.
+# Regenerates the golden files by running go test with -rewrite in every package that defines that flag.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# The shell of a reader who pastes one block after another; used by lib/page.sh.
-# Arguments: the folder that lib/blocks.py wrote, and the file that receives this shell's output.
-# A block that worked leaves a file beside it.
+# Simulates a reader who pastes a page's code blocks into a shell, one after another. Used by lib/page.sh.
+# Arguments: the directory that lib/blocks.py wrote, and the file that receives this shell's output.
+# For each block that succeeds, it creates a marker file with the suffix .ok.
 set -euo pipefail
 
 output=$2

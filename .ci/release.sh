@@ -6,7 +6,7 @@
 # It works in a temporary clone, so your repository changes only after every module has passed.
 set -euo pipefail
 
-# Each module comes after those that it requires.
+# The published modules, in dependency order.
 PUBLISHED=(. store/postgres ops/telemetry cmd/claimonce)
 
 die() { printf 'release: %s\n' "$1" >&2 && exit 1; }
@@ -18,7 +18,7 @@ path_of() { if [ "$1" = . ]; then echo "$MODULE"; else echo "$MODULE/$1"; fi; } 
 check_request() {
   [[ $MODULE =~ ^github\.com/[A-Za-z0-9-]+/[A-Za-z0-9._-]+$ && $MODULE != *.git ]] ||
     die "give the address as github.com/OWNER/REPOSITORY, not as $MODULE"
-  # From version 2 on, Go wants the major version in each module's path.
+  # Versions from v2 onward would require a major version suffix in each module path.
   [[ $VERSION =~ ^v[01](\.(0|[1-9][0-9]*)){2}(-[0-9A-Za-z.]+)?$ ]] ||
     die "give a version below 2, such as v0.1.0 or v1.0.0-rc.1, not $VERSION"
   [ -z "$(git status --porcelain)" ] || die 'the tree has uncommitted changes: commit or remove them'
@@ -37,8 +37,8 @@ enter_clone() {
     if value=$(git config "$name"); then git -C "$WORK/clone" config "$name" "$value"; fi
   done
   cd "$WORK/clone"
-  # Go fetches our modules from this clone, and so computes the checksums that it will later get from GitHub.
-  # The module cache is temporary: yours would remember a version that you may still discard.
+  # Make Go fetch our modules from this clone, which yields the same checksums that it will later get from GitHub. Use a
+  # temporary module cache, so that yours does not retain a version that you may still discard.
   GOPROXY="file://$(go env GOMODCACHE)/cache/download,$(go env GOPROXY)"
   export GOPROXY GOMODCACHE=$WORK/modules GOFLAGS=-modcacherw GOWORK=off GONOPROXY=$MODULE GONOSUMDB=$MODULE
   export GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.file://$WORK/clone.insteadOf" GIT_CONFIG_VALUE_0=https://$MODULE
@@ -58,14 +58,15 @@ set_path() {
 set_version() {
   git ls-files -z '*go.mod' |
     OWN=$MODULE NEW=$VERSION xargs -0 perl -pi -e 's{^((?:require)?\s+\Q$ENV{OWN}\E(?:/\S+)?) v\S+}{$1 $ENV{NEW}}'
-  if [[ $VERSION != *-* ]]; then # After a pre-release, the changes still belong to the version that follows.
+  if [[ $VERSION != *-* ]]; then # For a pre-release, the changelog entries stay under Unreleased.
     HEADING="## [${VERSION#v}] - $(date -u +%F)" perl -pi -e 's/^## \[Unreleased\]$/$&\n\n$ENV{HEADING}/' CHANGELOG.md
   fi
   git commit --quiet --all --message "all: prepare $VERSION"
 }
 
 # go install rejects a module with replace directives. Without them, go.sum needs the checksums of our own modules.
-# A module's checksum leaves out the modules nested in it, so one commit can grow until it holds them all.
+# A module's checksum excludes nested modules, so we can amend one commit for each module in turn without invalidating
+# the earlier checksums.
 drop_replacements() {
   local folder other
   git commit --quiet --allow-empty --message "all: release $VERSION"
@@ -78,7 +79,7 @@ drop_replacements() {
   done
 }
 
-# Nobody can fix a published checksum. So Go fetches our modules again, from the finished commit.
+# A published checksum cannot be corrected, so verify each one by fetching our modules again from the final commit.
 verify_checksums() {
   local folder cached
   cached=$(perl -pe 's/[A-Z]/!\l$&/g' <<<"$MODULE")
@@ -87,7 +88,8 @@ verify_checksums() {
   for folder in "${PUBLISHED[@]}"; do go -C "$folder" mod tidy -diff; done
 }
 
-# The branch gets its replace directives back, so that each module builds against the checkout again.
+# take_over brings the release into the real repository and tags it. A follow-up commit restores the replace directives,
+# so that each module builds against the checkout again.
 take_over() {
   local folder released
   released=$(git rev-parse HEAD)
@@ -101,14 +103,14 @@ take_over() {
   git merge --quiet --ff-only FETCH_HEAD || undo 'the branch has changed meanwhile'
 }
 
-# check_request has seen that none of these tags existed before.
+# Deleting the tags is safe, because check_request verified that none of them existed before.
 undo() { # REASON
   local folder
   for folder in "${PUBLISHED[@]}"; do git update-ref -d "refs/tags/$(tag_of "$folder")"; done
   die "$1, so nothing is released: fix that, and run the script again"
 }
 
-# GitHub starts no workflow for a push of more than three tags, so the library's tag goes first.
+# GitHub does not trigger workflows for a push of more than three tags, so the library's tag is pushed first, by itself.
 print_next_steps() {
   local folder nested=''
   for folder in "${PUBLISHED[@]:1}"; do nested+=" $(tag_of "$folder")"; done

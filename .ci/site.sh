@@ -4,7 +4,7 @@
 #   bash .ci/site.sh serve PORT     serves the site on 127.0.0.1, and reloads a page when you save it
 #   bash .ci/site.sh build FOLDER   fails on a broken link or anchor, or a page that is not in the navigation
 #
-# SITE_URL is where the site will be published. REPO_URL is the repository that its links to source files lead to.
+# SITE_URL is where the site will be published. REPO_URL is the repository to use for links to source files.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."

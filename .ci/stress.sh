@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Looks for tests that fail by chance: bash .ci/stress.sh COUNT PACKAGE...
+# Looks for flaky tests. Usage: bash .ci/stress.sh COUNT PACKAGE...
 #
-# Each package must pass COUNT times in a row under the race detector, on an overloaded machine. Two packages for each
-# core run at a time, and a busy loop on each core takes what they leave. RUN selects tests, as go test -run does.
+# Each package must pass COUNT times in a row under the race detector, on an overloaded machine. Two packages per core
+# run concurrently, and busy loops consume any remaining CPU time. Set RUN to select tests, as with go test -run.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -32,6 +32,6 @@ trap 'cat "$WORK/crashes"; rm -rf "$WORK"' EXIT
 
 cores=$(getconf _NPROCESSORS_ONLN)
 for ((core = 0; core < cores; core++)); do
-  nice -n 15 bash -c "while kill -0 $$; do :; done" 2>/dev/null & # ends with this script
+  nice -n 15 bash -c "while kill -0 $$; do :; done" 2>/dev/null & # exits when this script does
 done
 xargs -P $((2 * cores)) -I FOLDER bash -c 'repeat "$1"' repeat FOLDER <<<"$folders"

@@ -1,6 +1,6 @@
 version: 2
 updates:
-  # One pull request updates all modules, because they share most libraries. If the gate objects, run make tidy.
+  # One pull request updates all modules, because they share most libraries. If its checks fail, run make tidy.
   - package-ecosystem: gomod
     directories:
       - /

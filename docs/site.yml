@@ -50,14 +50,14 @@ nav:
       - Benchmarks, alternatives: benchmarks.md
 
 extra:
-  # Pages for maintainers stay out of the navigation and the search. Links to them lead to the repository.
+  # Maintainer pages are excluded from navigation and search. Links to them point to the repository.
   repository_only:
     - architecture.md
     - design.md
 
 theme:
   custom_dir: theme
-  font: false # With system fonts, the site needs no other host.
+  font: false # Use system fonts, so that the site loads nothing from other hosts.
   favicon: icon.svg # build.py copies it from the console.
   logo: icon.svg
   icon:
@@ -66,7 +66,7 @@ theme:
     - content.code.copy
     - navigation.footer
     - navigation.sections
-    - toc.integrate # With a second sidebar, a laptop has no room for a line of code.
+    - toc.integrate # A second sidebar would leave too little room for code on a laptop screen.
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default

@@ -1,10 +1,10 @@
-"""Writes the shell blocks of a Markdown page that CI is to run, one file each, in order.
+"""Extracts the shell blocks that CI should run from Markdown pages into numbered files.
 
 Usage: blocks.py PAGE... FOLDER. The blocks of several pages are numbered in one sequence.
-A block counts when the line `<!-- ci: run -->` stands before its ```sh fence with at most empty lines between.
-A ```text block directly below it holds the output to wait for, and goes to a file ending in .want.
+A block is extracted if the line `<!-- ci: run -->` precedes its ```sh fence, with only blank lines in between.
+A ```text block directly below it holds the output to wait for, and is written to a file ending in .want.
 The marker `<!-- ci: run in parallel -->` adds a file ending in .parallel.
-Prints how many there are; none, a marker without a block, or an open fence is an error.
+Prints the number of blocks. Fails if a page has no marked blocks, a marker has no block, or a fence is not closed.
 """
 
 import pathlib
@@ -15,7 +15,7 @@ PARALLEL = "<!-- ci: run in parallel -->"
 
 
 def blocks(lines):
-    """Returns a dictionary for each block, from file suffix to lines."""
+    """Returns a dictionary for each block that maps file suffixes to lines."""
     found, current, marked, other, closed = [], None, 0, False, -1
     for number, line in enumerate(lines, 1):
         text = line.strip()

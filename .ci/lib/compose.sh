@@ -1,6 +1,6 @@
-# The Kafka of localstack/docker-compose.yml without its container: the same version from its jars, set up from the
-# service's environment by the program that the image does it with, and ready when the service's health check says so.
-# Only the folder of its data and the address on which it listens are this machine's.
+# Runs the Kafka service from localstack/docker-compose.yml without a container. It uses the JARs of the same version,
+# the image's own setup program, and the service's environment and health check. Only the data directory and the listen
+# address differ.
 # shellcheck shell=bash
 
 COMPOSE_FILE=localstack/docker-compose.yml
@@ -38,7 +38,7 @@ composed() { "$(venv_path check-jsonschema)/bin/python" .ci/lib/service.py "$COM
 # compose_schema checks a file against the schema that the Compose specification publishes.
 compose_schema() { "$(venv_path check-jsonschema)/bin/check-jsonschema" --builtin-schema vendor.compose-spec "$1"; }
 
-# A checker that accepts anything would say that all is well. Each line breaks the file in another way.
+# Make sure that the validator can fail. Each edit breaks the file in a different way and must be rejected.
 compose_schema_rejects() {
   local broken="$RUN_DIR/broken.yml" edit
   for edit in 's/^    ports:/    port:/' 's/^      interval: 2s/      interval: [2s]/' 's/^services:/service:/' 's/^    image: .*/    image: 7/'; do
@@ -48,7 +48,7 @@ compose_schema_rejects() {
   done
 }
 
-# Users start the versions that CI tested.
+# The compose file must give users the same versions that CI tests.
 compose_versions() {
   local kafka ministack
   kafka=$(sed -n 's|.*<kafka.version>\(.*\)</kafka.version>.*|\1|p' tests/tools/kafka/pom.xml)

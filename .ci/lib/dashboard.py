@@ -1,4 +1,4 @@
-"""Prints the queries of a Grafana dashboard as rules of Prometheus, with the dashboard's variables filled in."""
+"""Prints the queries of a Grafana dashboard as Prometheus rules, with the dashboard's variables filled in."""
 
 import json
 import sys
@@ -24,7 +24,7 @@ def main():
             rules.append({"record": "dashboard:query%d" % len(rules), "expr": expr})
     if not rules:
         raise SystemExit("%s has no queries" % sys.argv[1])
-    json.dump({"groups": [{"name": "dashboard", "rules": rules}]}, sys.stdout)  # which is YAML too
+    json.dump({"groups": [{"name": "dashboard", "rules": rules}]}, sys.stdout)  # JSON is valid YAML.
 
 
 main()

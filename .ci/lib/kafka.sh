@@ -1,4 +1,4 @@
-# Apache Kafka for a part; tests/tools/kafka says what it is like. In a part:
+# Starts and stops Apache Kafka for a CI job. See tests/tools/kafka for its configuration. Usage:
 #
 #   check 'install Kafka' need_kafka || return
 #   if check 'start Kafka' start_kafka --nodes 1; then
@@ -23,7 +23,8 @@ start_kafka() { # OPTION...
   done
 }
 
-# check runs its command in a subshell, from which no variable comes back; so they are asked for afterwards.
+# kafka_variables prints the cluster's environment variables. start_kafka cannot set them itself, because check runs it
+# in a subshell.
 kafka_variables() { kafka_command status; }
 
 stop_kafka() {

@@ -1,4 +1,4 @@
-# The modules of go.work. The pattern "work" names all their packages, while ./... stops at the first nested go.mod.
+# Helpers for the modules in go.work. The "work" pattern matches all their packages, whereas ./... skips nested modules.
 # shellcheck shell=bash
 
 # These modules have heavy dependencies. They stay outside go.work, and are tested with GOWORK=off.
@@ -7,7 +7,7 @@ OUTSIDE_WORK=(examples/stripe tests/bench tests/clients tests/tools/lambda)
 
 modules() { go list -m -f '{{.Dir}}'; }
 
-# in_each_module COMMAND... runs the command in every module alone, as its users get it.
+# in_each_module COMMAND... runs the command in each module with go.work disabled, the way users build it.
 in_each_module() {
   local folders folder
   folders=$(modules) || return

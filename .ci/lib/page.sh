@@ -2,9 +2,9 @@
 # HOME.
 # shellcheck shell=bash
 
-# run_page FILE [NAME=VALUE...]: the values are what the reader is told to have beforehand, nothing of our own
-# environment. A page whose commands clone the repository begins in an empty folder, any other in a fresh clone.
-# FILE may list several pages, separated by spaces. Each continues in the shell of the one before it.
+# run_page FILE [NAME=VALUE...] runs a page's commands in a clean environment, plus the given variables, which the page
+# tells the reader to set beforehand. It starts in a fresh clone, or in an empty directory if the page clones the
+# repository itself. FILE may list several pages, separated by spaces, which then run in order in the same shell.
 run_page() {
   local page=$1 files work blocks start rc=0 count
   shift
@@ -34,7 +34,7 @@ run_page() {
     fi
   done
   [ "$rc" -eq 0 ] && return 0
-  # The summary names the tests, because a long log is often cut in the middle.
+  # List the failed tests in the summary, because the middle of a long log is often truncated.
   while IFS= read -r title; do
     FAILURES+=("$page: $title")
   done < <(grep -A 2 -E '^ *--- FAIL|^FAIL.+|^panic: ' "$work/output" | head -n 12 | cut -c 1-300)
@@ -44,8 +44,9 @@ run_page() {
   return 1
 }
 
-# reader_env sets READER_ENV. It hands on only Go's flags, its caches, and what tells Go and git where to fetch from.
-# The caches are addressed by content. The public address of the repository leads to the fresh clone.
+# reader_env sets READER_ENV. It passes through only PATH, Go's flags and caches, and the download settings for Go and
+# git. The caches are safe to share because they are content-addressed. The repository's public URL is redirected to the
+# fresh clone.
 reader_env() { # WORK NAME=VALUE...
   local work=$1 name value
   shift

@@ -1,8 +1,8 @@
 """Runs a test binary, and runs it once more if Go's race detector itself crashed: racecrash.py REPORT BINARY ARG...
 
-The timers of a synctest bubble share one context of the detector. Two threads that run such timers at the same moment
-corrupt it (https://go.dev/issue/78156, Go 1.26). The second run has one thread for Go code, so it cannot crash that way.
-Each crash adds a line to the file REPORT. A run in which a test had failed before the crash is never repeated.
+The timers in a synctest bubble share one race detector context, which is corrupted if two threads run them at the same
+time (https://go.dev/issue/78156, Go 1.26). The second run sets GOMAXPROCS=1, so it cannot crash that way. Each crash
+adds a line to the file REPORT. A run is never repeated if a test failed before the crash.
 """
 
 import os
@@ -24,7 +24,7 @@ FAILURE = re.compile(rb"--- FAIL: |WARNING: DATA RACE|^panic: ", re.MULTILINE)
 
 
 def run(command, **variables):
-    env = {"GORACE": "atexit_sleep_ms=0", **os.environ, **variables}  # by default each binary sleeps for a second
+    env = {"GORACE": "atexit_sleep_ms=0", **os.environ, **variables}  # Skip the default one-second sleep at exit.
     return subprocess.run(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
 
 

@@ -1,4 +1,4 @@
-"""Only the race detector's own crash earns a second run. The samples come from real crashes of Go 1.26.8."""
+"""Tests that only a crash of the race detector triggers a rerun. The samples are real crashes from Go 1.26.8."""
 
 import pathlib
 import subprocess
@@ -21,12 +21,12 @@ runtime.systemstack_switch()
 runtime.(*timer).maybeRunChan(0xc00022ce10, 0xc00022cd90)
 """
 
-# The stand-in for a test binary prints $1 and fails, $2 times. Then it passes.
+# A fake test binary that prints $1 and fails on its first $2 runs, and passes after that.
 BINARY = 'echo >>runs; [ "$(wc -l <runs)" -gt "$2" ] || { printf %s "$1" >&2; exit 2; }'
 
 
 def outcome(output, failures):
-    """Returns whether the package passed, how often it ran, and whether a crash was reported."""
+    """Returns whether the package passed, how many times it ran, and whether a crash was reported."""
     script = pathlib.Path(__file__).resolve().with_name("racecrash.py")
     with tempfile.TemporaryDirectory() as name:
         command = [sys.executable, script, "report", "sh", "-c", BINARY, "sh", output, str(failures)]

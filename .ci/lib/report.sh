@@ -17,7 +17,7 @@ fail() {
   printf 'FAIL  %s\n' "$1"
 }
 
-# run_part JOB/PART runs a part in this shell, so that its servers outlive its checks, and prints what it took.
+# run_part JOB/PART runs a part in this shell, so that its servers outlive its checks, and prints its duration.
 run_part() {
   local from=$SECONDS before=$FAILED counted=$((PASSED + FAILED)) used
   computed
@@ -35,16 +35,17 @@ run_part() {
   printf -- '--- %s: %s (%d s)\n' "$1" "$word" "$took"
 }
 
-# computed keeps in COMPUTED how many seconds of processor time all that this shell has waited for has used: a part that
-# uses little of it waits. Not by a pipe or a substitution: a subshell has children of its own.
+# computed sets COMPUTED to the CPU seconds used by this shell's finished child processes, which shows whether a part
+# spends its time working or waiting. The output of times goes through a file, because a pipe or command substitution
+# would run it in a subshell and measure only that subshell's children.
 computed() {
   times >"$RUN_DIR/times"
   COMPUTED=$(awk 'NR == 2 { for (i = 1; i <= 2; i++) { split($i, t, /[ms]/); all += 60 * t[1] + t[2] } printf "%d", all }' "$RUN_DIR/times")
 }
 
-# check TITLE COMMAND... counts one. Its output is kept in a file and shown only where it fails.
-# The subshell stands alone on its line: as an operand of if or ||, bash would switch its set -e off.
-# So does a caller that tests the result of check. Its COMMAND must then return each failure itself.
+# check TITLE COMMAND... runs COMMAND and counts it as one pass or failure. The output is shown only on failure.
+# The subshell must be a separate statement, because bash ignores set -e within an operand of if or ||. The same happens
+# if the caller tests the result of check, in which case COMMAND must return each failure explicitly.
 check() {
   local title=$1 log rc from=$SECONDS
   shift
@@ -65,7 +66,7 @@ check() {
   return "$rc"
 }
 
-# count TITLE FILE adds the line "passed failed skipped" of a file.
+# count TITLE FILE reads the numbers "passed failed skipped" from FILE and adds them to the totals.
 count() {
   local passed failed skipped
   if ! read -r passed failed skipped <"$2"; then
@@ -80,7 +81,7 @@ count() {
   [ "$failed" -eq 0 ]
 }
 
-# summary prints the closing lines; the very last one is plain, so that any reader of a log can tell.
+# summary prints the final report. Its last line is always "N passed, M failed", so the result is easy to find in a log.
 summary() {
   printf '\n=== summary\n'
   printf '%s\n' "${TIMES[@]}"

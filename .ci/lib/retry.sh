@@ -1,7 +1,7 @@
-# Installs go through a registry, and a registry has hiccups.
+# Retries downloads, because package registries fail intermittently.
 # shellcheck shell=bash
 
-# retry COMMAND... tries five times, waiting 2, 4, 8 and 16 seconds between.
+# retry COMMAND... runs COMMAND up to five times, waiting 2, 4, 8 and 16 seconds between attempts.
 retry() {
   local try=1 wait=2
   until "$@"; do

@@ -1,4 +1,4 @@
-# Third-party servers, for the length of a run: bound to 127.0.0.1, waited for by polling, ended by process id.
+# Manages third-party servers during a run. Each is bound to 127.0.0.1, polled until ready, and stopped by process ID.
 # shellcheck shell=bash
 
 export AWS_REGION=us-east-1 AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test AWS_EC2_METADATA_DISABLED=true
@@ -65,8 +65,8 @@ wait_ready() { # NAME HEALTH
   done
 }
 
-# loopback_only fails if a server listens beyond 127.0.0.1, on PORT or on any other port that its process has opened.
-# 0100007F is that address as the kernel prints it.
+# loopback_only fails if a server listens on any address other than 127.0.0.1, whether on PORT or on another port that
+# its process has opened. /proc/net/tcp shows that address as 0100007F.
 loopback_only() { # NAME PORT
   local sockets wide
   sockets=$(find "/proc/$(cat "$RUN_DIR/$1.pid" 2>/dev/null)/fd" -lname 'socket:*' -printf '%l' 2>/dev/null) || true
@@ -78,7 +78,7 @@ loopback_only() { # NAME PORT
   fi
 }
 
-running() { # NAME; a zombie counts as ended, since nobody may be there to reap it
+running() { # NAME; a zombie counts as stopped, because there may be no process to reap it
   local pid state
   pid=$(cat "$RUN_DIR/$1.pid" 2>/dev/null) || return 1
   state=$(awk '/^State:/ { print $2 }' "/proc/$pid/status" 2>/dev/null) || return 1
@@ -88,7 +88,7 @@ running() { # NAME; a zombie counts as ended, since nobody may be there to reap 
 stop() { # NAME
   local pid try
   pid=$(cat "$RUN_DIR/$1.pid" 2>/dev/null) || return 0
-  kill -- "-$pid" 2>/dev/null || kill "$pid" 2>/dev/null # with its children, where it has a group of its own
+  kill -- "-$pid" 2>/dev/null || kill "$pid" 2>/dev/null # Kill the whole process group, if the server leads one.
   for ((try = 0; try < 50; try++)); do
     running "$1" || break
     sleep 0.1

@@ -1,6 +1,7 @@
-"""Prints what a service of a Compose file is given, for running it without a container.
+"""Prints the settings of a Compose service, so that it can be run without a container: service.py FILE SERVICE WHAT
 
-environment: NAME=VALUE lines; health: the script of its health check, which must be [CMD, bash, -c, SCRIPT].
+If WHAT is "environment", prints NAME=VALUE lines. If it is "health", prints the script of the health check, which must
+have the form [CMD, bash, -c, SCRIPT].
 """
 
 import sys

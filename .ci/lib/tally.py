@@ -1,12 +1,12 @@
 """Prints "passed failed skipped" for a run of gotestsum: tally.py JSONFILE EXIT-STATUS
 
-Every test and subtest counts once. These count as failures too, although go test may accept them:
+Every test and subtest counts once. The following also count as failures, even though go test may accept them:
 
-- A test that skips, unless package basetest has left it to the nightly run. Subtests may skip, because the contract
+- A test that skips, unless package basetest deferred it to the nightly run. Subtests may skip, because the contract
   suites list a server's known differences that way.
-- A test whose subtests all skip, unless they are left to the nightly run.
+- A test whose subtests all skip, unless they are deferred to the nightly run.
 - A run in which no test passed, or a test binary that exits without calling m.Run.
-- A run that failed outside its tests, for example in the compiler.
+- A run that failed outside its tests, for example with a compile error.
 """
 
 import collections
@@ -17,7 +17,7 @@ NIGHTLY = "left to the nightly run: "
 
 
 def tally(events, status):
-    """Returns how often each result occurred, and the failures that are no failed test."""
+    """Returns the count of each result, and a list of problems other than failed tests."""
     results = collections.Counter()
     output = collections.defaultdict(list)
     subtest_skips = collections.defaultdict(list)  # For each test, whether each of its subtests skipped.
@@ -25,7 +25,7 @@ def tally(events, status):
     tested = set()
     for event in events:
         if "Test" not in event:
-            if "no tests to run" in event.get("Output", ""):  # The package's examples only compile.
+            if "no tests to run" in event.get("Output", ""):  # The package has only compile-only examples.
                 tested.add(event["Package"])
             if event["Action"] == "pass" and event["Package"] not in tested:
                 problems.append("%s has test files, but ran no test" % event["Package"])

@@ -1,4 +1,4 @@
-"""A run that has not tested what it should never counts as a success."""
+"""Tests that a run with unexpectedly skipped or missing tests is reported as a failure."""
 
 import unittest
 

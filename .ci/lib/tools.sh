@@ -1,11 +1,11 @@
-# Pinned tools, kept under a path that names their version, so that a new pin never meets an old binary.
+# Installs pinned tools. Each path includes the tool's version, so that a stale binary is never used after an upgrade.
 # shellcheck shell=bash
 
 CACHE="${XDG_CACHE_HOME:-$HOME/.cache}/claimonce"
 # shellcheck source=/dev/null
 . tests/tools/versions.env
 
-# The path names the Go release too: a linter built by an older Go rejects a module that asks for a newer one.
+# The path also includes the Go version, because a linter built with an older Go rejects modules that need a newer one.
 go_tool_path() { printf '%s/%s/%s-%s/%s' "$CACHE" "$1" "$2" "$(go env GOVERSION)" "$1"; } # NAME VERSION
 
 need_go_tool() { [ -x "$1" ] || GOBIN=${1%/*} retry go install "${@:2}"; } # PATH FLAG... PACKAGE@VERSION
@@ -26,7 +26,7 @@ need_gotestsum() { need_go_tool "$GOTESTSUM" "gotest.tools/gotestsum@$GOTESTSUM_
 
 need_govulncheck() { need_go_tool "$GOVULNCHECK" "golang.org/x/vuln/cmd/govulncheck@$GOVULNCHECK_VERSION"; }
 
-# Without service discovery, which is most of it, promtool builds in some three minutes of one processor.
+# Omit service discovery, which makes up most of promtool, to cut the build to about three CPU minutes.
 need_promtool() {
   need_go_tool "$PROMTOOL" -tags remove_all_sd "github.com/prometheus/prometheus/cmd/promtool@$PROMETHEUS_VERSION"
 }
@@ -41,7 +41,7 @@ need_terraform() {
     printf 'install micromamba or conda first: Terraform and its AWS provider come from conda-forge\n' >&2
     return 1
   fi
-  rm -rf "$TERRAFORM_HOME" # half an installation of a run that was ended
+  rm -rf "$TERRAFORM_HOME" # Remove any partial installation left by an interrupted run.
   retry "$conda" create --quiet --yes --prefix "$TERRAFORM_HOME" --override-channels --channel conda-forge \
     "terraform==$TERRAFORM_VERSION" "terraform-provider-aws==$TERRAFORM_AWS_VERSION" || return 1
   touch "$TERRAFORM_HOME/complete"
@@ -54,7 +54,7 @@ have() {
   done
 }
 
-# apt_install PACKAGE... installs Debian packages on a CI machine. A developer's machine is left as it is.
+# apt_install PACKAGE... installs Debian packages on a CI machine. It never modifies a developer's machine.
 apt_install() {
   if [ "${CI:-}" != true ] || ! command -v apt-get >/dev/null; then
     printf 'install these first (Debian: apt-get install %s)\n' "$*" >&2
@@ -65,10 +65,11 @@ apt_install() {
   retry "${apt[@]}" update && retry "${apt[@]}" install --no-install-recommends "$@"
 }
 
-# npm_ci FOLDER installs its lock file. Native parts ship prebuilt, so no package's script has to run.
+# npm_ci FOLDER installs the packages in FOLDER's lock file. Native code ships prebuilt, so install scripts are skipped.
 npm_ci() { have node npm && retry npm ci --prefix "$1" --ignore-scripts --no-audit --no-fund --loglevel=error; }
 
-# venv_path NAME is where tests/tools/python/NAME.txt is installed. It changes with the lock file and the interpreter.
+# venv_path NAME prints the install directory for tests/tools/python/NAME.txt. The path depends on the contents of that
+# lock file and on the Python version.
 venv_path() {
   local digest
   digest=$({ cat "tests/tools/python/$1.txt" && python3 -V; } | sha256sum | cut -c 1-16)
@@ -79,13 +80,13 @@ need_venv() {
   local path
   path=$(venv_path "$1")
   [ -e "$path/complete" ] && return 0
-  rm -rf "$path" # half an installation of a run that was ended
+  rm -rf "$path" # Remove any partial installation left by an interrupted run.
   python3 -m venv "$path" || return 1
   retry "$path/bin/python" -m pip install --quiet --require-hashes -r "tests/tools/python/$1.txt" || return 1
   touch "$path/complete"
 }
 
-# npm_path NAME is where the lock file in tests/tools/NAME is installed. It changes with that file.
+# npm_path NAME prints the install directory for tests/tools/NAME. The path depends on the contents of its lock file.
 npm_path() {
   printf '%s/%s/%s' "$CACHE" "$1" "$(sha256sum "tests/tools/$1/package-lock.json" | cut -c 1-16)"
 }

@@ -1,4 +1,4 @@
-"""Checks the last line that examples/worker printed: JSON that says every operation had its effect once and none is left."""
+"""Checks the JSON summary from examples/worker: every operation must have taken effect once, with none in flight."""
 
 import json
 import sys

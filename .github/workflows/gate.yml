@@ -30,12 +30,12 @@ jobs:
         with:
           go-version: "1.26"
           check-latest: true
-          # Each job compiles other things. The last path gives it a cache of its own.
+          # Each job compiles different packages, so the last path gives each job its own cache key.
           cache-dependency-path: |
             **/go.sum
             tests/tools/versions.env
             .ci/jobs/${{ matrix.job }}/*.sh
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         with:
-          python-version: "3.11" # The lock files in tests/tools/python are made with this version.
+          python-version: "3.11" # The lock files in tests/tools/python are generated with this version.
       - run: bash .ci/run ${{ matrix.job }}

@@ -1,4 +1,4 @@
-# All seven jobs, a search for rare faults, and the tests on LocalStack's container.
+# Runs all seven jobs, a stress test that looks for rare failures, and the tests against the LocalStack container.
 # The runner's image also has Chrome and conda, and .ci/run installs PgBouncer.
 name: nightly
 
@@ -20,7 +20,7 @@ jobs:
         job: [lint, test, docs, servers, faults, ecosystem, release]
         go: ["1.26"]
         include:
-          - {job: test, go: stable} # The part ecosystem/laptop also uses the newest Go.
+          - {job: test, go: stable} # ecosystem/laptop also uses the latest Go.
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -30,17 +30,17 @@ jobs:
         with:
           go-version: ${{ matrix.go }}
           check-latest: true
-          # Each job compiles other things. The last path gives it a cache of its own.
+          # Each job compiles different packages, so the last path gives each job its own cache key.
           cache-dependency-path: |
             **/go.sum
             tests/tools/versions.env
             .ci/jobs/${{ matrix.job }}/*.sh
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         with:
-          python-version: "3.11" # The lock files in tests/tools/python are made with this version.
+          python-version: "3.11" # The lock files in tests/tools/python are generated with this version.
       - run: bash .ci/run ${{ matrix.job }}
 
-  # Ten machines repeat the end-to-end tests 15 times each. That nearly always finds a fault of one run in thirty.
+  # Ten machines each run the end-to-end tests 15 times, which almost always catches a bug that fails one run in thirty.
   repeat:
     runs-on: ubuntu-24.04
     timeout-minutes: 240

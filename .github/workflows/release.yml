@@ -1,4 +1,4 @@
-# Runs the gate, then attaches the command line's attested archives to a draft release. See RELEASING.md.
+# Runs the gate, then attaches the attested CLI archives to a draft release. See RELEASING.md.
 name: release
 
 on:
@@ -25,8 +25,8 @@ jobs:
           cache: false
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         with:
-          python-version: "3.11" # The lock files in tests/tools/python are made with this version.
-      # The gate needs the replace directives that the tagged commit removes. So it checks the commit before.
+          python-version: "3.11" # The lock files in tests/tools/python are generated with this version.
+      # The gate needs the replace directives that the tagged commit removes, so it runs on the parent commit.
       - name: Reject a tag that .ci/release.sh has not made
         run: |
           test "$(git log -1 --format=%s)" = "all: release $GITHUB_REF_NAME"
@@ -41,7 +41,7 @@ jobs:
     timeout-minutes: 45
     permissions:
       contents: write
-      id-token: write # This signs the attestation.
+      id-token: write # Needed to sign the attestation.
       attestations: write
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
@@ -52,10 +52,10 @@ jobs:
         with:
           go-version: "1.26"
           check-latest: true
-          cache: false # Published programs must not come from a cache that other runs write.
+          cache: false # Release binaries must not be built from a cache that other runs can write to.
       - uses: goreleaser/goreleaser-action@f06c13b6b1a9625abc9e6e439d9c05a8f2190e94 # v7.2.3
         with:
-          version: v2.18.2 # Dependabot does not raise this version.
+          version: v2.18.2 # Dependabot does not update this version.
           args: release --clean
         env:
           GITHUB_TOKEN: ${{ github.token }}

@@ -1,4 +1,4 @@
-# Publishes the documentation to GitHub Pages. RELEASING.md says how to switch Pages on.
+# Publishes the documentation to GitHub Pages. See RELEASING.md for how to enable Pages.
 name: site
 
 on:
@@ -12,7 +12,7 @@ concurrency:
   group: site
 
 jobs:
-  # The generator runs in a job of its own, without the permission to publish.
+  # The generator runs in a separate job that has no permission to publish.
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
@@ -24,15 +24,15 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: "1.26" # .ci/lib/tools.sh asks Go for its version.
+          go-version: "1.26" # .ci/lib/tools.sh needs Go, because it runs go env.
           cache: false
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         with:
-          python-version: "3.11" # The lock files in tests/tools/python are made with this version.
+          python-version: "3.11" # The lock files in tests/tools/python are generated with this version.
       - run: bash .ci/site.sh build dist/site
         env:
           REPO_URL: ${{ github.server_url }}/${{ github.repository }}
-          # Change this if the site gets a domain of its own.
+          # Change this if the site gets a custom domain.
           SITE_URL: https://${{ github.repository_owner }}.github.io/${{ github.event.repository.name }}/
       - uses: actions/upload-pages-artifact@fc324d3547104276b827a68afc52ff2a11cc49c9 # v5.0.0
         with:

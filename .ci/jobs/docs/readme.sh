@@ -1,4 +1,4 @@
-# The README's commands, among them go test -short work, in a fresh clone of the last commit.
+# Runs the README's commands, including go test -short work, in a fresh clone of the last commit.
 # shellcheck shell=bash
 
 docs_readme() {
@@ -6,8 +6,9 @@ docs_readme() {
   if [ -n "$(git status --porcelain)" ]; then
     printf 'docs/readme tested the last commit, without your uncommitted changes\n' >>"$RUN_DIR/notices"
   fi
-  check 'everything compiles' go build work # An empty build cache must not count against the page's time limits.
-  # One shell runs all three: the second needs the README's worker, and its waits overlap with the tests.
+  check 'everything compiles' go build work # Warm the build cache, so that the page's commands do not time out.
+  # All three pages share one shell, because the second needs the worker that the README starts. This also lets the
+  # tests run while the pages wait for output.
   run_page 'README.md examples/quickstart/README.md docs/console.md'
   check 'examples/worker: every operation took effect once' worker_pays_once
   check 'examples/oncall: the statement leads to the one second payment' statement_shows_second_payment
@@ -23,7 +24,7 @@ END
     grep -q 'as recorded: 39 steps' "$RUN_DIR/statement.out" && grep -qx 'exit 5' "$RUN_DIR/statement.out"
 }
 
-# timeout signals the whole group, so that the program that go run started ends with it.
+# timeout signals the whole process group, so it also stops the program that go run started.
 worker_pays_once() { # FLAG...
   timeout 300 go run ./examples/worker -json "$@" | tee "$RUN_DIR/worker.out"
   python3 .ci/lib/worker.py "$RUN_DIR/worker.out"

@@ -1,4 +1,4 @@
-# The documentation site builds: no broken link or anchor, and every user page is in the navigation.
+# Builds the documentation site, and checks for broken links, broken anchors and pages missing from the navigation.
 # shellcheck shell=bash
 
 docs_site() {

@@ -1,6 +1,6 @@
-# The assumptions of tests/verifyaws/README.md, on five emulators.
-# awstest has no known difference, and those of the others are in tests/verifyaws/known.
-# awstest fills in where a server lacks SQS or DynamoDB.
+# Checks the assumptions in tests/verifyaws/README.md against five emulators.
+# awstest has no known differences. Those of the other emulators are listed in tests/verifyaws/known.
+# If an emulator lacks SQS or DynamoDB, awstest provides that service.
 # shellcheck shell=bash
 
 ecosystem_awsfacts() {
@@ -16,7 +16,7 @@ ecosystem_awsfacts() {
   stop awstest
 }
 
-# LocalStack is checked in the background, because its check waits for a minute and hardly computes.
+# LocalStack is checked in the background, because its check spends a minute waiting and uses little CPU.
 facts_of_others() { # AWSTEST LOCALSTACK
   aws_facts_hold localstack "$2" "$1" >"$RUN_DIR/beside" 2>&1 &
   local beside=$!
@@ -40,7 +40,7 @@ facts_of_moto() { # AWSTEST MOTO
 
 facts_of_dynalite() { # AWSTEST MOTO DYNALITE
   aws_facts dynalite "$1" "$3"
-  differential dynalite "$2" "$3" # The tests need another SQS than awstest's.
+  differential dynalite "$2" "$3" # The tests need a second SQS implementation to compare awstest with.
 }
 
 start_awstest() { # PORT
@@ -48,7 +48,7 @@ start_awstest() { # PORT
 }
 
 # differential sends the same random calls to awstest and to other servers.
-# The seed stays fixed: the lists of known differences are checked against its calls.
+# The seed is fixed because the lists of known differences are checked against the calls that it generates.
 differential() { # NAME SQS DYNAMO
   CLAIMONCE_SEED='' CLAIMONCE_SQS_ENDPOINT=$2 CLAIMONCE_DYNAMO_ENDPOINT=$3 \
     go_test "awstest against $1" -tags integration ./localstack/awstest

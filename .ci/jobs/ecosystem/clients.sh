@@ -1,4 +1,4 @@
-# Third-party routers and clients, a mock of Stripe, and producers in Python and Node.
+# Tests compatibility with third-party routers and clients, a Stripe mock, and producers in Python and Node.
 # shellcheck shell=bash
 
 ecosystem_clients() {
@@ -8,7 +8,7 @@ ecosystem_clients() {
   producer_tests
 }
 
-# These are the producers of docs/keys.md, with their official SDKs.
+# producer_tests runs the producers from docs/keys.md with the official AWS SDKs.
 producer_tests() {
   check 'install boto3' need_venv producers || return
   check "install AWS's SDK for Node" need_npm producers || return
@@ -23,7 +23,8 @@ stripe_tests() { # URL
   CLAIMONCE_STRIPE_ENDPOINT=$1 go_test_module 'examples/stripe, with lost requests and responses' examples/stripe ./...
 }
 
-# The package's own command listens on all addresses. Its API has no page that responds without a key.
+# Start the mock directly, because its own launcher listens on all interfaces. The health check URL includes an API key
+# because every endpoint requires one.
 start_stripe() { # PORT
   start_server stripe "$1" "http://sk_test_mock:@127.0.0.1:$1/v1/charges" \
     node -e 'require(process.argv[1]).createExpressApp().listen(Number(process.argv[2]), "127.0.0.1")' \

@@ -1,4 +1,4 @@
-# The alerts and the dashboard of ops/deploy, with promtool.
+# Checks the alerts and the dashboard in ops/deploy with promtool.
 # shellcheck shell=bash
 
 ecosystem_deploy() {
@@ -12,7 +12,7 @@ ecosystem_deploy() {
   check 'promtool accepts the metrics of examples/production' worker_metrics
 }
 
-# Each query becomes a rule, since those promtool reads.
+# Convert each query to a recording rule, so that promtool can check it.
 dashboard_queries() {
   python3 .ci/lib/dashboard.py ops/deploy/grafana/claimonce.json >"$RUN_DIR/dashboard.yml"
   "$PROMTOOL" check rules --lint=none "$RUN_DIR/dashboard.yml"

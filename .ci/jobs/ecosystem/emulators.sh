@@ -1,15 +1,15 @@
-# All integration tests for AWS, on ministack, dynalite, moto and LocalStack.
+# Runs the AWS integration tests on ministack, dynalite, moto and LocalStack.
 # shellcheck shell=bash
 
-# dynalite validates most strictly, and returns no item with a failed condition. moto has another SQS, and LocalStack
-# has the most used one.
+# dynalite has the strictest validation, and does not return the item when a condition fails. moto has an independent
+# SQS implementation, and LocalStack has the most widely used one.
 ecosystem_emulators() {
   local name
   for name in ministack dynalite moto localstack; do with_server "$name" emulator_tests "$name"; done
 }
 
 emulator_tests() { # SERVER URL
-  # shellcheck disable=SC2046 # one word for each package
+  # shellcheck disable=SC2046 # word splitting is intended
   case $1 in
     ministack) aws_tests "$1" "$2" "$2" $(aws_packages | grep -vx ./localstack/awstest) ;; # see ecosystem/awsfacts
     dynalite) aws_tests "$1" '' "$2" ./store/dynamo ./ops/audit/dynamoaudit ;;

@@ -1,4 +1,5 @@
-# The README's first two commands on the newest Go, beside a developer's AWS settings. They must call no other server.
+# Runs the README's first two commands with the latest Go and a developer's AWS settings.
+# The commands must contact only the servers that they start.
 # shellcheck shell=bash
 
 ecosystem_laptop() {
@@ -11,7 +12,7 @@ ecosystem_laptop() {
   check 'fresh clone' git clone --quiet "$ROOT" "$work/my clone" || return
   check 'download the newest Go and the modules' download_newest_go "$work" || return
   cat "$work/goroot"
-  # Python's file server stands in for the proxy: it logs each request, and forwards none.
+  # Python's file server stands in for the proxy: it logs each request but does not forward it.
   if check 'start the proxy' start_server proxy "$port" "http://127.0.0.1:$port/" \
     python3 -m http.server --bind 127.0.0.1 --directory "$work/empty" "$port"; then
     laptop_env "$work" "http://127.0.0.1:$port"
@@ -46,9 +47,9 @@ laptop_env() { # WORK PROXY
 run_on_laptop() { # WORK BLOCK COMMAND
   diff "$1/$2" <(printf '%s\n' "$3")
   cd "$1/my clone" || return
-  # Packages that pass are left out, so that the end of the output shows the failures.
+  # Filter out the packages that pass, so that the failures appear at the end of the output.
   env -i "${READER_ENV[@]}" timeout 3600 bash "$1/$2" 2>&1 | sed -E '/^(ok|\?) /d'
 }
 
-# The one request that is allowed asked whether the proxy was ready.
+# The only request allowed in the log is the proxy's own readiness check.
 proxy_saw_nothing() { ! grep -vF -e '"GET / HTTP/1.1" 200' -e 'Serving HTTP on' "$RUN_DIR/proxy.log"; }

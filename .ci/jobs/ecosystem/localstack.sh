@@ -1,5 +1,5 @@
-# The setup program, the worker and the commands of localstack/README.md, and the tests of docs/localstack.md.
-# They use the ports that the page names.
+# Runs the setup program, the worker, the commands in localstack/README.md and the tests in docs/localstack.md.
+# They use the fixed ports shown in the documentation.
 # shellcheck shell=bash
 
 LOCAL_ENDPOINT=http://127.0.0.1:4566
@@ -20,7 +20,7 @@ ecosystem_localstack() {
     check 'make up runs the setup program, and fails with it' make_up
     check 'examples/worker over SQS and DynamoDB: every operation took effect once' same_requests first
     for kind in -sns -fifo '-fifo -sns'; do
-      # shellcheck disable=SC2086 # one word for each flag
+      # shellcheck disable=SC2086 # word splitting is intended
       check "examples/worker $kind: every operation took effect once" local_worker $kind
     done
     check 'examples/worker again, same requests: it paid nothing' same_requests again
@@ -29,7 +29,7 @@ ecosystem_localstack() {
     with_server localstack on_localstack
   fi
   stop ministack
-  # The page's commands are run where both servers are; without one of them, they would only fail for another reason.
+  # The page's commands need both servers. Skip them if either fails to start, to avoid misleading failures.
   if check 'install check-jsonschema' need_venv check-jsonschema && check 'install Kafka' need_kafka &&
     check 'start the Kafka of the compose file on 9092' start_composed_kafka &&
     check 'start ministack on 4566 again, empty' start_ministack 4566; then
@@ -39,7 +39,7 @@ ecosystem_localstack() {
   stop composed-kafka
 }
 
-# The page's own command, but built before: go run would leave the server behind when it is stopped.
+# start_local runs the page's command from a prebuilt binary, because stopping go run would leave the server running.
 start_local() {
   grep -qx '    go run ./localstack/setup -local -port 4566' localstack/README.md || return
   go build -o "$RUN_DIR/local" ./localstack/setup || return
@@ -63,7 +63,7 @@ setup_names_difference() {
   grep -q 'maxReceiveCount' <<<"$output"
 }
 
-# The emulator runs already, so true stands in for Docker. Nothing listens on port 1.
+# The emulator is already running, so `true` stands in for Docker Compose. Nothing listens on port 1.
 make_up() {
   make up COMPOSE=true | grep '^queue ' || return
   make up COMPOSE=true CLAIMONCE_EMULATOR_PORT=1 ARGS=kafka || return
@@ -76,7 +76,7 @@ local_worker() { # FLAG...
   AWS_ENDPOINT_URL=$LOCAL_ENDPOINT worker_pays_once -queue-url "$queue" -table claimonce "$@"
 }
 
-# Both runs send the same keys (-run) to one provider's journal (-journal), so that the second meets only duplicates.
+# Both runs use the same keys (-run) and provider journal (-journal), so the second run sees only duplicates.
 same_requests() { # NAME
   local_worker -run ci -journal "$RUN_DIR/journal"
   cp "$RUN_DIR/journal" "$RUN_DIR/$1.journal"
@@ -89,7 +89,7 @@ on_localstack() { # URL
   AWS_ENDPOINT_URL=$LOCAL_ENDPOINT go_test "the page's test on ministack" -tags long ./localstack/localtest
 }
 
-# ministack keeps the records, because LocalStack would have to download its DynamoDB.
+# The records are stored in ministack, because LocalStack would first have to download its DynamoDB server.
 worker_on_localstack() { # URL
   local queue
   export AWS_ENDPOINT_URL=$LOCAL_ENDPOINT AWS_ENDPOINT_URL_SQS=$1

@@ -1,4 +1,4 @@
-# The AWS CLI commands and the CloudFormation template of docs/deploying.md, on ministack.
+# Tests the AWS CLI commands and the CloudFormation template from docs/deploying.md on ministack.
 # shellcheck shell=bash
 
 ecosystem_table() {
@@ -27,7 +27,8 @@ table_from_commands() { # KIND STATUS
   bash -ec "$(table_block "$1" && table_block ttl)" && table_has_status "$2"
 }
 
-# The page says which lines to leave out for jobs. ministack ignores a template's TTL, so this passes that setting on.
+# For jobs, omit the lines that the page marks as payments-only. ministack ignores the TTL setting in a template, so it
+# is applied in a separate call.
 table_from_template() { # KIND STATUS
   local template=$RUN_DIR/table.yaml ttl
   table_block template >"$template"
@@ -38,7 +39,7 @@ table_from_template() { # KIND STATUS
     table_has_status "$2"
 }
 
-# table_has_status compares the table with the one that claimonce makes, whose preview lists whatever is missing. It
+# table_has_status checks the table with a dry run of "claimonce table create", which lists anything that is missing. It
 # then deletes the table for the next check.
 table_has_status() { # STATUS
   local got ttl

@@ -1,4 +1,4 @@
-# The Terraform module with the real AWS provider: its tests, and a deployment on ministack that enforces IAM.
+# Tests the Terraform module with the real AWS provider, and deploys it on ministack with IAM enforced.
 # shellcheck shell=bash
 
 ecosystem_terraform() {
@@ -9,7 +9,7 @@ ecosystem_terraform() {
   terraform_deployment
 }
 
-# terraform init writes into the module's folder, so it gets a copy.
+# Work on a copy, because terraform init writes into the module's directory.
 terraform_test() {
   cp -R ops/deploy/terraform "$RUN_DIR/module"
   terraform -chdir="$RUN_DIR/module" init -no-color
@@ -30,7 +30,7 @@ terraform_deployment() {
   stop ministack
 }
 
-# Without TLS, claimonce would take the server for an emulator, and skip calls that it makes on AWS.
+# Without TLS, claimonce would treat the server as an emulator and skip calls that it makes on AWS.
 start_ministack_with_iam() { # PORT
   start_server ministack "$1" "https://127.0.0.1:$1/_localstack/health" \
     env "${MINISTACK_ENV[@]}" GATEWAY_PORT="$1" MINISTACK_HOST=127.0.0.1 AUTH=true USE_SSL=1 \

@@ -1,7 +1,7 @@
-# examples/checkout and examples/payout, with random faults in real time.
+# Runs examples/checkout and examples/payout in real time with random faults.
 # shellcheck shell=bash
 
-# Each program's exit status is its verdict.
+# Each program checks its own results and reports failure through its exit status.
 faults_examples() {
   check 'build both examples' go build -o "$RUN_DIR/" ./examples/checkout ./examples/payout || return
   check 'a worker that guesses is caught charging twice' checkout_catches

@@ -1,7 +1,7 @@
-# The model check, the simulation and the flow targets at their largest, and fuzzing.
+# Runs the model check, the simulation and the flow tests at full size, followed by fuzzing.
 # shellcheck shell=bash
 
-# Without the race detector, the tag long selects the largest bounds. The tests add their figures to one table.
+# The "long" tag selects the largest bounds when the race detector is off. Each test adds its results to a shared table.
 faults_exhaustive() {
   local -x CLAIMONCE_SUMMARY_TABLE=$RUN_DIR/summary.table
   go_test 'interleavings, chaos runs, malformed input and outages' -tags long -timeout 60m \

@@ -1,4 +1,4 @@
-# Three nodes of Apache Kafka, with dying brokers and constant rebalances. Then one with TLS and ACLs.
+# Tests a three-node Kafka cluster with broker crashes and constant rebalances, then a single node with TLS and ACLs.
 # shellcheck shell=bash
 
 faults_kafka() {

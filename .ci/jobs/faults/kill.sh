@@ -1,4 +1,4 @@
-# SIGKILL for a worker at each point of its flow.
+# Kills a worker with SIGKILL at each stage of processing a message.
 # shellcheck shell=bash
 
 faults_kill() {

@@ -1,4 +1,4 @@
-# examples/lambda with crashes and timeouts, on AWS's runtime emulator and on ministack.
+# Tests examples/lambda with crashes and timeouts, on AWS's runtime emulator and on ministack.
 # shellcheck shell=bash
 
 faults_lambda() {
@@ -8,7 +8,7 @@ faults_lambda() {
   MORE_SERVICES=,lambda with_server ministack lambda_tests
 }
 
-# The tests wait most of the time, so they all run at once.
+# The tests spend most of their time waiting, so they all run in parallel.
 lambda_tests() { # URL
   CLAIMONCE_LAMBDA_ENDPOINT=$1 go_test 'duplicates, declines, crashes and timeouts' \
     -parallel 8 -tags integration ./tests/chaos/lambda

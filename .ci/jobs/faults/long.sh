@@ -1,4 +1,4 @@
-# All tests that need only Go and jq, with the tag long, new seeds and the race detector.
+# Runs all tests that need only Go and jq, with the "long" tag, fresh seeds and the race detector.
 # shellcheck shell=bash
 
 # Some of these tests wait in real time, so only one package runs at a time.

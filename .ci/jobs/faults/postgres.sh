@@ -1,4 +1,4 @@
-# PostgreSQL with lost commits, crashes, a standby and PgBouncer.
+# Runs the PostgreSQL tests with lost commits, crashes, a standby and PgBouncer.
 # shellcheck shell=bash
 
 faults_postgres() {

@@ -1,4 +1,4 @@
-# Users compile only what they import, and keep their own versions of other libraries.
+# Checks that users compile only the dependencies they need, and can keep their own versions of other libraries.
 # See "Modules" in docs/architecture.md.
 # shellcheck shell=bash
 
@@ -10,7 +10,7 @@ FAKE_KAFKA=github.com/twmb/franz-go/pkg/kfake
 
 lint_deps() {
   check "a worker changes no version of the user's other libraries" worker_keeps_versions
-  # shellcheck disable=SC2046 # one word for each package
+  # shellcheck disable=SC2046 # word splitting is intended
   check 'the core compiles from the standard library alone' only "$OWN" $(go list ./dedupe/... | grep -v /keys$) \
     ./queue ./consumer ./adapters/idemhttp/... ./ops/admin ./ops/compare ./ops/console ./ops/audit ./localstack/awstest
   check 'SQS and DynamoDB compile only the AWS SDK' only "$AWS_SDK" \
@@ -19,10 +19,10 @@ lint_deps() {
   check 'PostgreSQL compiles only pgx' only 'github.com/jackc|golang.org/x/(sync|text)' \
     ./store/postgres ./store/postgres/pgaudit
   check 'queue does not compile dedupe' without "$OWN/dedupe" ./queue ./adapters/memqueue
-  # shellcheck disable=SC2046 # one word for each package
+  # shellcheck disable=SC2046 # word splitting is intended
   check 'admin and adapters, but for Lambda, do not compile consumer' without "$OWN/consumer" ./ops/admin/... \
     $(go list ./adapters/... | grep -v /onlambda$)
-  # shellcheck disable=SC2046 # one word for each package
+  # shellcheck disable=SC2046 # word splitting is intended
   check 'only tests, examples and the setup command compile the fake Kafka' without '.*/kfake' \
     $(go list work | grep -vE "^$OWN/(examples/|localstack/setup\$)")
   check 'the test suites that users import do not compile go-cmp' without '.*/go-cmp/.*' \
@@ -34,15 +34,15 @@ lint_deps() {
   check "the README's first command compiles no exporter" only "$AWS_SDK|$FRANZ_GO|$FAKE_KAFKA" ./examples/worker
   check "telemetry compiles neither OpenTelemetry's SDK nor a client" without \
     '(go.opentelemetry.io/otel/(sdk|exporters)|github.com/(prometheus|aws|twmb))(/.*)?' ./ops/telemetry
-  # shellcheck disable=SC2046 # one word for each package
+  # shellcheck disable=SC2046 # word splitting is intended
   check "only the command line compiles Lambda's SDK" without 'github.com/aws/aws-sdk-go-v2/service/lambda.*' \
     $(go list work | grep -v "^$OWN/cmd/")
   check 'a program without S3 does not compile it' without 'github.com/aws/aws-sdk-go-v2/service/s3.*' \
     ./consumer ./adapters/sqs ./store/dynamo ./ops/audit/dynamoaudit
 }
 
-# A user has the oldest possible version of each library, and adds a worker on SQS, Kafka and DynamoDB.
-# The libraries are empty stand-ins, since Go selects versions by their numbers alone.
+# Simulates a user who is on the oldest possible version of each library and adds a worker that uses SQS, Kafka and
+# DynamoDB. The libraries are empty stubs, because version selection depends only on version numbers.
 worker_keeps_versions() {
   local library libraries=(github.com/jackc/pgx/v5@v5.0.0 go.opentelemetry.io/otel@v0.0.1
     github.com/prometheus/client_golang@v0.0.1 github.com/spf13/cobra@v0.0.1)

@@ -1,4 +1,4 @@
-# The repository itself: modules, lock files, file sizes, links and the compose file.
+# Checks repository hygiene: modules, lock files, file sizes, links and the compose file.
 # shellcheck shell=bash
 
 lint_repo() {
@@ -27,7 +27,7 @@ lint_repo() {
   fi
 }
 
-# No job would run the tests of a module that is neither in go.work nor known to be outside.
+# Every module must be listed in go.work or OUTSIDE_WORK. Otherwise no job would run its tests.
 modules_listed() {
   diff <(git ls-files --cached --others --exclude-standard '*go.mod' | sort) \
     <({ modules && printf '%s\n' "${OUTSIDE_WORK[@]}"; } | sed "s|\$|/go.mod|; s|^$ROOT/||" | sort)
@@ -37,7 +37,7 @@ modules_watched() {
   diff <(git ls-files '*go.mod' | sed -E 's|/?go.mod$||' | sort) <(sed -n 's|^ *- /||p' .github/dependabot.yml | sort)
 }
 
-# A diff is a finding; a failure without one is the registry's, and worth another try.
+# A diff means that the module is not tidy. A failure without a diff is probably a download error, so it is retried.
 tidy() {
   local diff try
   for try in 1 2 3; do
@@ -49,7 +49,7 @@ tidy() {
   return 1
 }
 
-# A lock file made behind a mirror would send everybody to that mirror.
+# Lock files must not contain registry URLs, or one generated behind a mirror would point everyone at that mirror.
 locks_neutral() {
   if grep -nE '"resolved"|index-url|find-links|trusted-host|https?://[^" ]*\.(whl|tgz|tar\.gz)' \
     tests/tools/python/*.txt tests/tools/*/package-lock.json; then
@@ -57,7 +57,7 @@ locks_neutral() {
   fi
 }
 
-# Anybody could register this address before the first release.
+# Until the first release, anyone could register this GitHub address, so we must not tell users to download from it.
 no_download() { ! git grep -nE '(go (get|install)|git clone) .*github\.com[/]claimonce'; }
 
 # Comment lines are not counted, so that nobody shortens an explanation to pass this check.
@@ -67,7 +67,7 @@ short_files() {
   [ -z "$long" ] || { printf 'split by subject:\n%s\n' "$long" && return 1; }
 }
 
-# A package whose tests sleep must run them in a bubble of testing/synctest, where that takes no time.
+# Tests that sleep must run in a testing/synctest bubble, where sleeping takes no real time.
 sleep_in_bubbles() {
   local file
   git grep -l 'time\.Sleep(' -- '*_test.go' | while read -r file; do
@@ -84,14 +84,15 @@ processes_tagged() {
   [ -z "$untagged" ] || { printf 'add //go:build long to:\n%s\n' "$untagged" && return 1; }
 }
 
-# The jobs find tests by the tags long and integration. Any other constraint could hide a test from all of them.
-# tests/flow may exclude the race detector, because test/flow and faults/exhaustive run it without.
+# The jobs select tests by the "long" and "integration" tags, so other build constraints could hide a test from CI.
+# tests/flow may use !race, because test/flow and faults/exhaustive run it without the race detector.
 known_constraints() {
   ! git grep --untracked '^//go:build' -- '*_test.go' |
     grep -vE -e '://go:build (long|integration|unix)$' -e '^tests/flow/\w+\.go://go:build long && !race$'
 }
 
-# Integration tests run without the tag long at night too, so such a test would never run. Use SkipIfShort there.
+# Even the nightly jobs run most integration tests without the "long" tag, so one that calls SkipUnlessLong might never
+# run. Use SkipIfShort instead.
 integration_is_not_long() {
   ! git grep --untracked -l --all-match -e '^//go:build integration' -e SkipUnlessLong -- '*_test.go'
 }

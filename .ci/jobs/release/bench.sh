@@ -1,5 +1,5 @@
-# A message's allocations and calls have not grown, and the benchmarks count correctly.
-# Of the peers it builds only Watermill, for the handler of docs/own-loop.md.
+# Checks that allocations and calls per message have not increased, and that the benchmarks count correctly.
+# The only competing library that it builds is Watermill, which the handler in docs/own-loop.md needs.
 # shellcheck shell=bash
 
 release_bench() {
@@ -13,7 +13,7 @@ release_bench() {
   check 'a short soak finds a planted leak' finds_a_leak
 }
 
-# The real run takes half an hour: make soak. This shows that it runs, and can fail.
+# The full soak test (make soak) takes half an hour. This short run only proves that it works and can detect a leak.
 finds_a_leak() {
   local said
   said=$(in_bench timeout 300 go run . soak -for 15s -plant 20000 2>&1) &&
@@ -25,5 +25,5 @@ finds_a_leak() {
 BENCH_PACKAGES=(. ./byhand ./contest ./contenders/... ./crash ./guard ./pgbill ./report ./server ./soak ./task
   ./peers/watermillguide)
 
-# -mod=mod lets this module's go.mod follow the root's.
+# -mod=mod lets Go update this module's go.mod when the root module's dependencies change.
 in_bench() (cd tests/bench && GOWORK=off GOFLAGS="$GOFLAGS -mod=mod" "$@")

@@ -1,5 +1,5 @@
-# Each example of the last commit works as a copy outside the repository.
-# The commands are those of examples/README.md. Go rejects internal imports there.
+# Checks that each example in the last commit still works when it is copied out of the repository.
+# It uses the commands in examples/README.md. A copy that imports our internal packages fails to build.
 # shellcheck shell=bash
 
 release_copies() {
@@ -13,8 +13,8 @@ release_copies() {
   done
 }
 
-# The demonstration around the shop uses this repository's test kit.
-# Users copy only one file of examples/worker, and a test in that folder builds such a copy.
+# Only the shop is copied from examples/checkout, because the surrounding demo uses this repository's test kit.
+# Users copy only one file from examples/worker, and a test in that directory already builds such a copy.
 folders_to_copy() {
   git ls-tree -d --name-only HEAD:examples | grep -vxE 'checkout|internal|worker'
   printf '%s\n' checkout/shop payout/pay
@@ -23,7 +23,7 @@ folders_to_copy() {
 copy_example() { # WORK FOLDER
   rm -rf "$1/mine"
   cd "$1/clone" || return
-  # As for a user, a test that needs a server may skip.
+  # Unset CI so that tests that need a server can skip, as they would on a user's machine.
   env -u CI -u GOWORK EXAMPLE="$2" bash -euo pipefail "$1/block-01.sh"
   GOWORK=off go -C "$1/mine" vet -tags long,integration ./...
 }

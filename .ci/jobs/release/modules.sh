@@ -1,4 +1,4 @@
-# Each module builds alone, passes vet, and calls no code with a known vulnerability.
+# Checks that each module builds on its own, passes vet, and calls no code with a known vulnerability.
 # shellcheck shell=bash
 
 release_modules() {
@@ -9,12 +9,12 @@ release_modules() {
   scan_for_vulnerabilities
 }
 
-# GOVULNDB names a mirror of the database.
+# Set GOVULNDB to use a mirror of the vulnerability database.
 scan_for_vulnerabilities() {
   local database=${GOVULNDB:-https://vuln.go.dev}
   check 'install govulncheck' need_govulncheck || return
   if ! curl --silent --show-error --fail --location --max-time 20 --output /dev/null "$database/index/db.json"; then
-    if [ "${GITHUB_ACTIONS:-}" = true ]; then # A green run there must mean that the code was scanned.
+    if [ "${GITHUB_ACTIONS:-}" = true ]; then # A passing run on GitHub must mean that the code was scanned.
       check "the vulnerability database $database can be reached" false
       return
     fi

@@ -1,11 +1,11 @@
-# A release of the last commit, as RELEASING.md describes it. Nothing is published.
-# A user gets the result through a module proxy in a folder.
+# Rehearses a release of the last commit, following RELEASING.md, without publishing anything.
+# A simulated user then installs the release from a file-based module proxy.
 # shellcheck shell=bash
 
-# Go escapes capital letters in its caches and proxies, so the address has one.
+# The path deliberately contains a capital letter, because Go escapes those in module caches and proxies.
 TRIAL=github.com/Example/rehearsal
 TRIAL_VERSION=v0.99.0
-# The tests of these packages pin what lies in users' tables and at their providers.
+# These packages' tests pin the formats that are stored in users' tables and sent to their providers.
 PINNED=(./store ./store/dynamo ./store/postgres ./internal/payloadhash ./tests/compat)
 
 release_rehearsal() {
@@ -43,7 +43,7 @@ release_rejects() {
   expect_rejection 'give a version' "$TRIAL" v2.0.0
 }
 
-# The clone is told to sign its tags with a program that fails.
+# Make tagging fail by configuring a signing program that always returns an error.
 release_is_whole_or_absent() {
   local before
   before=$(git show-ref)
@@ -64,14 +64,14 @@ release_tags() {
   [ -z "$(git ls-remote origin)$(git status --porcelain)" ] && expect_rejection 'exists' "$TRIAL" "$TRIAL_VERSION"
 }
 
-# Apart from imports, the published code may name its path only as OpenTelemetry's scope.
+# Apart from imports, published code may use the module path only as the OpenTelemetry instrumentation scope.
 path_is_replaced() {
   if git grep -nF "$OWN"; then return 1; fi
   diff <(echo ops/telemetry/config.go) <(git grep -F "$TRIAL" -- '*.go' ':!*_test.go' ':!examples' ':!tests' |
     grep -vE '^[^:]+:\s*(//|(import )?(\w+ )?"[^"]+"( //.*)?$)' | cut -d : -f 1)
 }
 
-# Go fills the folder from the pushed tags, as a public proxy does from GitHub.
+# Populate the proxy directory from the pushed tags, as a public proxy would from GitHub.
 release_publishes() {
   local work=${PWD%/*}
   bash -ec "$(grep '^  git push' ../printed)" || return
@@ -81,11 +81,11 @@ release_publishes() {
   ! grep -r --include '*.mod' '^replace' "$work/proxy/cache/download"
 }
 
-# The user reaches only two folders: our proxy, and this machine's verified copies of other libraries.
+# The user can download from only two directories: our proxy, and the local module cache for third-party libraries.
 as_user() { # WORK FUNCTION
   GOPROXY="file://$1/proxy/cache/download,file://$(go env GOMODCACHE)/cache/download"
   export GOPROXY GOMODCACHE=$1/modules GOFLAGS="$GOFLAGS -modcacherw" GOBIN=$1/bin GOWORK=off GOSUMDB=off
-  unset GOPRIVATE GONOPROXY # With either, Go may look for a nested module only in the cached library.
+  unset GOPRIVATE GONOPROXY # If either is set, Go may look for a nested module only in the cached library.
   mkdir -p "$1/user" && cd "$1/user" && "$2"
 }
 
@@ -99,7 +99,7 @@ user_builds() {
   go build -o worker .
 }
 
-# The library's own go.mod lists kfake, porcupine and go-cmp, so the graph names them.
+# The library's own go.mod lists kfake, porcupine and go-cmp, so they are allowed in the module graph.
 user_gets_no_tools() {
   local graph
   graph=$(go mod graph | cut -d ' ' -f 2 | sort -u)

@@ -1,4 +1,4 @@
-# The worker, the SQS source and the stores on ministack.
+# Tests the worker, the SQS source and the stores on ministack.
 # shellcheck shell=bash
 
 servers_aws() {
@@ -10,14 +10,14 @@ servers_aws() {
 }
 
 quick_tests_on_ministack() { # URL
-  # shellcheck disable=SC2046 # one word for each package
+  # shellcheck disable=SC2046 # word splitting is intended
   aws_tests ministack "$1" "$1" -short $(aws_packages)
   AWS_ENDPOINT_URL=$1 check 'localstack/setup on ministack' go run ./localstack/setup
   AWS_ENDPOINT_URL=$1 check 'examples/worker on ministack: every operation took effect once' worker_pays_once \
     -queue-url "$1/000000000000/claimonce-refunds" -table claimonce
 }
 
-# aws_packages prints each package with integration tests that no other part runs. So a new one is never forgotten.
+# aws_packages prints each package with integration tests that no other part runs, so new ones are always covered.
 aws_packages() {
   integration_packages '*_test.go' | grep -vxF -f <(
     postgres_packages

@@ -1,4 +1,4 @@
-# The worker and the Kafka source on one node of Apache Kafka.
+# Tests the worker and the Kafka source on a single Apache Kafka node.
 # shellcheck shell=bash
 
 servers_kafka() { kafka_tests 1 -short ./adapters/kafka; }

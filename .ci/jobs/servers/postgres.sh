@@ -1,12 +1,12 @@
-# The store, the outbox and the command line on PostgreSQL.
+# Tests the store, the outbox and the CLI on PostgreSQL.
 # shellcheck shell=bash
 
 servers_postgres() { postgres_tests -short; }
 
-# Each test binary starts its own server, with package pgtest.
+# Each test binary starts its own server using package pgtest.
 postgres_tests() { # FLAG...
   check 'install PostgreSQL' need_postgres || return
-  # shellcheck disable=SC2046 # one word for each package
+  # shellcheck disable=SC2046 # word splitting is intended
   go_test_integration PostgreSQL "$@" $(postgres_packages)
 }
 

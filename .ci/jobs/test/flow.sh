@@ -1,5 +1,5 @@
-# Waiting times, throughput and the bill, in fake time.
+# Checks latency, throughput and cost against their targets, using a fake clock.
 # shellcheck shell=bash
 
-# The flag -short leaves long outages and large backlogs to faults/exhaustive.
+# -short skips the long outages and large backlogs, which faults/exhaustive covers.
 test_flow() { go_test 'waits, speed and the bill meet their targets' -tags long -short ./tests/flow; }

@@ -1,4 +1,4 @@
-# The tests of all modules, with -short and the race detector.
+# Runs the tests of all modules with -short and the race detector.
 # shellcheck shell=bash
 
 test_race() {

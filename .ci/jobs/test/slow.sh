@@ -1,13 +1,14 @@
-# The packages in which -short skips a test, without -short and without the race detector.
+# Runs all tests in the packages that -short affects, without the race detector.
 # shellcheck shell=bash
 
-# All other packages have run in full in test/race. The job lint runs vet.
+# test/race already runs all other packages in full, and the lint job runs vet.
 test_slow() {
-  # shellcheck disable=SC2046 # one word for each package
+  # shellcheck disable=SC2046 # word splitting is intended
   go_test 'go test without -short' -vet=off $(slow_packages)
 }
 
-# A test asks for -short through testing.Short or basetest.SkipIfShort. Files with a build tag belong to other parts.
+# slow_packages prints the packages whose tests call testing.Short or basetest.SkipIfShort. It ignores files with the
+# "long" or "integration" tag, which other parts run.
 slow_packages() {
   local files
   mapfile -t files < <(git grep -L --untracked -E '^//go:build (long|integration)$' -- \

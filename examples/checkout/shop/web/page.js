@@ -12,7 +12,7 @@ const messages = {
 };
 
 function show({ status, receipt }) {
-  if (!$('#again').hidden) return; // A slower click must not replace the outcome.
+  if (!$('#again').hidden) return; // A late response to another click must not overwrite the final outcome.
   $('#status').className = status;
   $('#status').textContent = messages[status];
   $('#again').hidden = status !== 'paid' && status !== 'failed';
@@ -35,7 +35,7 @@ $('#again').addEventListener('click', () => {
   newOrder();
   location.reload();
 });
-addEventListener('storage', ({ key }) => key === slot && location.reload()); // Follow the other tabs.
+addEventListener('storage', ({ key }) => key === slot && location.reload()); // Stay in sync with other tabs.
 
 const order = currentOrder();
 $('#key').textContent = order.key;

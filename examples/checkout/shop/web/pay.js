@@ -1,10 +1,11 @@
-// Make one key for each order, save it before sending, and retry with it until the outcome is known.
+// Generate one idempotency key per order, save it before sending, and retry with it until the outcome is known.
 import { customer } from './session.js';
 
-// A key counts only within one account. Sent again after somebody else has logged in, it would be a new payment.
+// Store the order per account, because keys are scoped to an account. If the same key were resent after another
+// customer logged in, it would create a new payment.
 export const slot = `order of ${customer}`;
 
-// currentOrder survives a reload, and all tabs share it. The key belongs to the order, never to a click.
+// The current order survives a reload and is shared by all tabs. The key belongs to the order, never to a click.
 export function currentOrder() {
   return JSON.parse(localStorage.getItem(slot)) ?? newOrder();
 }
@@ -14,10 +15,10 @@ export function newOrder() {
   return save({ key: crypto.randomUUID() });
 }
 
-// pay may be called any number of times. It calls show with each status, until the payment has ended.
+// pay may be called any number of times. It calls show with each status until the payment reaches a final state.
 // If it throws, the payment may still have been made, so keep the order.
 export async function pay(details, show) {
-  // Saved values win, because a retry must have the first attempt's body.
+  // Saved values take precedence, because a retry must send the same body as the first attempt.
   const order = save({ details, createdAt: new Date().toISOString(), ...currentOrder() });
   show({ status: 'pending' });
   let payment = await request('/payments', show, {
@@ -38,10 +39,10 @@ export async function pay(details, show) {
 
 async function request(url, show, options) {
   for (let attempt = 0; attempt < 40; attempt++) {
-    const response = await send(url, options).catch(() => null); // A network error or a timeout proves nothing.
+    const response = await send(url, options).catch(() => null); // Retry after a network error or a timeout.
     if (response?.status < 300) return JSON.parse(response.body);
     if (response && ![408, 409, 425, 429, 500, 502, 503, 504].includes(response.status)) throw new Error(response.body);
-    if (response?.status !== 409) show({ status: 'retrying' }); // 409: another click is being served.
+    if (response?.status !== 409) show({ status: 'retrying' }); // 409 means that an earlier request is in progress.
     await sleep(1000 * (response?.retryAfter || 0) + Math.random() * Math.min(250 * 2 ** attempt, 5000));
   }
   throw new Error('The server does not respond.');

@@ -1,2 +1,2 @@
-// Replace this with the id of your logged-in account.
+// Replace this with the ID of the logged-in account.
 export const customer = document.cookie.match(/checkout_customer=(\w+)/)[1];

@@ -3,7 +3,7 @@ import { slot } from '../pay.js';
 const parts = document.querySelectorAll('ul li');
 const write = (id, text) => { document.getElementById(id).textContent = text; };
 
-// tell only appends, so that a screen reader announces each scene once.
+// tell appends new events instead of redrawing the list, so that a screen reader announces each event only once.
 function tell(story) {
   const list = document.getElementById('story');
   for (const { at, tone, title, text } of story.slice(list.children.length)) {
