@@ -40,7 +40,7 @@ run_suites() { # SERVER URL
   for package in "${packages[@]}" ./localstack/localtest; do
     check "$package has integration tests" integration_packages "$package"
   done
-  check 'modules download' retry go mod download
+  check 'download modules' retry go mod download
   # The worker runs first because LocalStack starts DynamoDB on first use, and the setup program waits for that.
   check "examples/worker on $1: every operation took effect once" worker_on_new_queue "$2"
   aws_tests "$1" "$2" "$2" "${packages[@]}"

@@ -12,7 +12,7 @@ await() {
   local line deadline=$((SECONDS + 300))
   while IFS= read -r line; do
     until [[ $(tail -c "+$(($2 + 1))" "$output" | tr -s ' ') == *"$line"* ]]; do
-      [ "$SECONDS" -lt "$deadline" ] || { printf 'the output never showed: %s\n' "$line" && return 1; }
+      [ "$SECONDS" -lt "$deadline" ] || { printf 'timed out waiting for output: %s\n' "$line" && return 1; }
       sleep 0.1
     done
   done < <(tr -s ' ' <"$1")

@@ -17,10 +17,10 @@ path_of() { if [ "$1" = . ]; then echo "$MODULE"; else echo "$MODULE/$1"; fi; } 
 
 check_request() {
   [[ $MODULE =~ ^github\.com/[A-Za-z0-9-]+/[A-Za-z0-9._-]+$ && $MODULE != *.git ]] ||
-    die "give the address as github.com/OWNER/REPOSITORY, not as $MODULE"
+    die "the module path must have the form github.com/OWNER/REPOSITORY, got $MODULE"
   # Versions from v2 onward would require a major version suffix in each module path.
   [[ $VERSION =~ ^v[01](\.(0|[1-9][0-9]*)){2}(-[0-9A-Za-z.]+)?$ ]] ||
-    die "give a version below 2, such as v0.1.0 or v1.0.0-rc.1, not $VERSION"
+    die "the version must be below v2, such as v0.1.0 or v1.0.0-rc.1, got $VERSION"
   [ -z "$(git status --porcelain)" ] || die 'the tree has uncommitted changes: commit or remove them'
   git symbolic-ref --quiet HEAD >/dev/null || die 'no branch is checked out: switch to the branch to release'
   grep -qxF '## [Unreleased]' CHANGELOG.md || die 'CHANGELOG.md needs the heading "## [Unreleased]"'
@@ -98,23 +98,23 @@ take_over() {
   cd "$ROOT"
   git fetch --quiet --no-tags "$WORK/clone" HEAD
   for folder in "${PUBLISHED[@]}"; do
-    git tag --annotate --message "claimonce $VERSION" "$(tag_of "$folder")" "$released" || undo 'git could not tag'
+    git tag --annotate --message "claimonce $VERSION" "$(tag_of "$folder")" "$released" || undo 'git tag failed'
   done
-  git merge --quiet --ff-only FETCH_HEAD || undo 'the branch has changed meanwhile'
+  git merge --quiet --ff-only FETCH_HEAD || undo 'the branch changed while the script was running'
 }
 
 # Deleting the tags is safe, because check_request verified that none of them existed before.
 undo() { # REASON
   local folder
   for folder in "${PUBLISHED[@]}"; do git update-ref -d "refs/tags/$(tag_of "$folder")"; done
-  die "$1, so nothing is released: fix that, and run the script again"
+  die "$1, so nothing was released: fix the problem and run the script again"
 }
 
 # GitHub does not trigger workflows for a push of more than three tags, so the library's tag is pushed first, by itself.
 print_next_steps() {
   local folder nested=''
   for folder in "${PUBLISHED[@]:1}"; do nested+=" $(tag_of "$folder")"; done
-  printf 'Tagged %s %s. Nothing is pushed. If origin is https://%s, publish with:\n\n' "$MODULE" "$VERSION" "$MODULE"
+  printf 'Tagged %s %s. Nothing was pushed. If origin is https://%s, publish with:\n\n' "$MODULE" "$VERSION" "$MODULE"
   printf '  git push --atomic --no-follow-tags origin HEAD %s && git push --atomic origin%s\n\n' "$VERSION" "$nested"
   printf 'Or discard the release with:\n\n  git tag --delete %s%s && git reset --keep %s\n' "$VERSION" "$nested" "$BEFORE"
 }

@@ -25,7 +25,7 @@ composed_kafka_ready() {
   health=$(composed kafka health) || return 1
   until timeout 5 bash -c "$health" 2>/dev/null; do
     if ! running composed-kafka || [ "$SECONDS" -ge "$deadline" ]; then
-      printf 'Kafka did not become healthy; the end of its log:\n' >&2
+      printf 'Kafka did not become healthy; last lines of its log:\n' >&2
       tail -n 30 "$RUN_DIR/composed-kafka.log" >&2
       return 1
     fi
@@ -43,8 +43,8 @@ compose_schema_rejects() {
   local broken="$RUN_DIR/broken.yml" edit
   for edit in 's/^    ports:/    port:/' 's/^      interval: 2s/      interval: [2s]/' 's/^services:/service:/' 's/^    image: .*/    image: 7/'; do
     sed "$edit" "$COMPOSE_FILE" >"$broken"
-    if cmp -s "$broken" "$COMPOSE_FILE"; then printf 'changes nothing: %s\n' "$edit" && return 1; fi
-    if compose_schema "$broken"; then printf 'accepted after: %s\n' "$edit" && return 1; fi
+    if cmp -s "$broken" "$COMPOSE_FILE"; then printf 'edit had no effect: %s\n' "$edit" && return 1; fi
+    if compose_schema "$broken"; then printf 'invalid edit was accepted: %s\n' "$edit" && return 1; fi
   done
 }
 

@@ -39,7 +39,7 @@ run_page() {
     FAILURES+=("$page: $title")
   done < <(grep -A 2 -E '^ *--- FAIL|^FAIL.+|^panic: ' "$work/output" | head -n 12 | cut -c 1-300)
   grep -A 5 -e '^--- FAIL' "$work/output" | head -n 60 | cut -c 1-400 | sed 's/^/      | /'
-  printf '      exit %d; the end of the output:\n' "$rc"
+  printf '      exit %d; last lines of output:\n' "$rc"
   tail -n 60 "$work/output" | cut -c 1-400 | sed 's/^/      | /'
   return 1
 }

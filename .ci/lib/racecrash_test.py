@@ -46,7 +46,7 @@ class RaceCrash(unittest.TestCase):
     def test_there_is_no_third_run(self):
         self.assertEqual(outcome(CHECK, 2), (False, 2, True))
 
-    def test_any_other_failure_stands(self):
+    def test_other_failures_are_not_retried(self):
         for output in (
             "--- FAIL: TestA (0.00s)\n" + CHECK,
             "WARNING: DATA RACE\n" + SEGFAULT,

@@ -31,7 +31,7 @@ run_part() {
     FAILED_PARTS+=("$1")
   fi
   computed
-  TIMES+=("$(printf '%-21s %4d s  %4d s of processors  %s' "$1" "$took" "$((COMPUTED - used))" "$word")")
+  TIMES+=("$(printf '%-21s %4d s  %4d s of CPU time  %s' "$1" "$took" "$((COMPUTED - used))" "$word")")
   printf -- '--- %s: %s (%d s)\n' "$1" "$word" "$took"
 }
 
@@ -61,7 +61,7 @@ check() {
     return 0
   fi
   fail "$title"
-  printf '      exit %d after %d s; the end of its output:\n' "$rc" "$((SECONDS - from))"
+  printf '      exit %d after %d s; last lines of output:\n' "$rc" "$((SECONDS - from))"
   tail -n 60 "$log" | cut -c 1-400 | sed 's/^/      | /'
   return "$rc"
 }
@@ -70,7 +70,7 @@ check() {
 count() {
   local passed failed skipped
   if ! read -r passed failed skipped <"$2"; then
-    fail "$1: the counter of tests ended early"
+    fail "$1: could not read the test counts"
     return 1
   fi
   PASSED=$((PASSED + passed))
@@ -89,7 +89,7 @@ summary() {
   [ ! -s "$RUN_DIR/notices" ] || cat "$RUN_DIR/notices"
   [ "$SKIPPED" -eq 0 ] || printf '%d tests were skipped\n' "$SKIPPED"
   [ "$FAILED" -eq 0 ] || printf 'failed: %s\n' "${FAILURES[@]}"
-  [ "${#FAILED_PARTS[@]}" -eq 0 ] || printf 'to repeat the failed parts: CLAIMONCE_SEED=%d bash .ci/run %s\n' \
+  [ "${#FAILED_PARTS[@]}" -eq 0 ] || printf 'to rerun the failed parts: CLAIMONCE_SEED=%d bash .ci/run %s\n' \
     "$SEED" "${FAILED_PARTS[*]}"
   printf '%d passed, %d failed\n' "$PASSED" "$FAILED"
   [ "$FAILED" -eq 0 ]

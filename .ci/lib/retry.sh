@@ -6,10 +6,10 @@ retry() {
   local try=1 wait=2
   until "$@"; do
     if [ "$try" -ge 5 ]; then
-      printf 'given up after %d tries: %s\n' "$try" "$*" >&2
+      printf 'giving up after %d attempts: %s\n' "$try" "$*" >&2
       return 1
     fi
-    printf 'try %d of 5 failed, again in %d s: %s\n' "$try" "$wait" "$*" >&2
+    printf 'attempt %d of 5 failed, retrying in %d s: %s\n' "$try" "$wait" "$*" >&2
     sleep "$wait"
     try=$((try + 1))
     wait=$((wait * 2))

@@ -50,14 +50,14 @@ start_server() {
 
 port_taken() { # PORT
   (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null || return 1
-  printf '127.0.0.1:%s is taken by another program; stop that first\n' "$1" >&2
+  printf '127.0.0.1:%s is in use by another program; stop that program first\n' "$1" >&2
 }
 
 wait_ready() { # NAME HEALTH
   local deadline=$((SECONDS + 60))
   until curl --silent --fail --max-time 2 --output /dev/null "$2"; do
     if ! running "$1" || [ "$SECONDS" -ge "$deadline" ]; then
-      printf '%s did not become ready at %s; the end of its log:\n' "$1" "$2" >&2
+      printf '%s did not become ready at %s; last lines of its log:\n' "$1" "$2" >&2
       tail -n 30 "$RUN_DIR/$1.log" >&2
       return 1
     fi
@@ -73,7 +73,7 @@ loopback_only() { # NAME PORT
   wide=$(awk -v port="$(printf ':%04X$' "$2")" -v sockets="$sockets" \
     '$4 == "0A" && ($2 ~ port || index(sockets, "[" $10 "]")) && $2 !~ /^0100007F:/ { print $2 }' /proc/net/tcp*)
   if [ -n "$wide" ]; then
-    printf '%s listens beyond 127.0.0.1: %s\n' "$1" "$wide" >&2
+    printf '%s listens on an address other than 127.0.0.1: %s\n' "$1" "$wide" >&2
     return 1
   fi
 }

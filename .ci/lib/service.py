@@ -19,7 +19,7 @@ def main():
     else:
         *shell, script = service["healthcheck"]["test"]
         if shell != ["CMD", "bash", "-c"]:
-            raise SystemExit("%s: the health check of %s is run by %s" % (path, name, shell))
+            raise SystemExit("%s: the health check of %s must use bash -c, got %s" % (path, name, shell))
         print(script.replace("$$", "$"))
 
 

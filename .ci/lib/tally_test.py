@@ -24,7 +24,7 @@ class Tally(unittest.TestCase):
     def test_a_skip_fails(self):
         self.assertEqual(failures(PASSED + test("TestB", "skip", "no server")), 1)
 
-    def test_only_the_test_that_is_left_to_the_night_may_skip(self):
+    def test_only_nightly_tests_may_skip(self):
         events = PASSED + test("TestB", "skip", NIGHTLY)
         self.assertEqual(failures(events), 0)
         self.assertEqual(failures(events + test("TestC", "skip")), 1)

@@ -20,7 +20,9 @@ def main():
     if not isinstance(summary.get("operations"), int) or summary["operations"] < 1:
         wrong.append("operations is %r, want at least 1" % summary.get("operations"))
     if summary.get("effects") != summary.get("operations"):
-        wrong.append("effects is %r, want operations, %r" % (summary.get("effects"), summary.get("operations")))
+        wrong.append(
+            "effects is %r, want %r (one per operation)" % (summary.get("effects"), summary.get("operations"))
+        )
     if wrong:
         raise SystemExit("; ".join(wrong))
 

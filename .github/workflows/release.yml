@@ -27,7 +27,7 @@ jobs:
         with:
           python-version: "3.11" # The lock files in tests/tools/python are generated with this version.
       # The gate needs the replace directives that the tagged commit removes, so it runs on the parent commit.
-      - name: Reject a tag that .ci/release.sh has not made
+      - name: Reject a tag that was not created by .ci/release.sh
         run: |
           test "$(git log -1 --format=%s)" = "all: release $GITHUB_REF_NAME"
           git diff --exit-code --stat HEAD^ HEAD -- . ':!*go.mod' ':!*go.sum'

@@ -2,7 +2,7 @@
 # shellcheck shell=bash
 
 docs_readme() {
-  if ! check 'README.md is there' test -s README.md; then return; fi
+  if ! check 'README.md exists' test -s README.md; then return; fi
   if [ -n "$(git status --porcelain)" ]; then
     printf 'docs/readme tested the last commit, without your uncommitted changes\n' >>"$RUN_DIR/notices"
   fi
@@ -11,7 +11,7 @@ docs_readme() {
   # tests run while the pages wait for output.
   run_page 'README.md examples/quickstart/README.md docs/console.md'
   check 'examples/worker: every operation took effect once' worker_pays_once
-  check 'examples/oncall: the statement leads to the one second payment' statement_shows_second_payment
+  check 'examples/oncall: the statement reveals the duplicate payment' statement_shows_second_payment
 }
 
 statement_shows_second_payment() {

@@ -5,7 +5,7 @@
 
 ecosystem_awsfacts() {
   local port ours
-  check 'verifyaws and awstestd build' \
+  check 'build verifyaws and awstestd' \
     go build -o "$RUN_DIR/" ./tests/verifyaws ./localstack/awstest/internal/cmd/awstestd || return
   port=$(free_port)
   ours=http://127.0.0.1:$port
@@ -23,7 +23,7 @@ facts_of_others() { # AWSTEST LOCALSTACK
   with_server ministack facts_of_ministack
   with_server moto facts_of_moto "$1"
   wait "$beside"
-  check 'what localstack does of tests/verifyaws/README.md' ended "$?" "$RUN_DIR/beside"
+  check 'assumptions in tests/verifyaws/README.md on localstack' ended "$?" "$RUN_DIR/beside"
   tail -n 1 "$RUN_DIR/localstack.facts"
 }
 
@@ -58,7 +58,7 @@ ended() { cat "$2" && return "$1"; } # STATUS OUTPUT
 
 # aws_facts NAME SQS DYNAMO checks one server and prints the counts.
 aws_facts() {
-  check "what $1 does of tests/verifyaws/README.md" aws_facts_hold "$@"
+  check "assumptions in tests/verifyaws/README.md on $1" aws_facts_hold "$@"
   tail -n 1 "$RUN_DIR/$1.facts"
 }
 

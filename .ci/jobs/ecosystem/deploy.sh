@@ -6,7 +6,7 @@ ecosystem_deploy() {
   check "install promtool $PROMETHEUS_VERSION" need_promtool || return
   check 'promtool accepts the rules' "$PROMTOOL" check rules --lint=all --lint-fatal "$rules.rules.yml"
   check 'each alert fires when it should, and only then' "$PROMTOOL" test rules ops/deploy/prometheus/*.test.yml
-  go_test 'each way to be stuck pages in time, and ordinary life pages nobody' \
+  go_test 'alerts fire in time for every kind of stall, and normal operation pages nobody' \
     -tags long ./tests/deploy/alerts -args -promtool "$PROMTOOL"
   check "Prometheus can evaluate the dashboard's queries" dashboard_queries
   check 'promtool accepts the metrics of examples/production' worker_metrics

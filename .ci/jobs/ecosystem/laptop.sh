@@ -20,7 +20,7 @@ ecosystem_laptop() {
     check 'go test -short work' run_on_laptop "$work" block-02.sh 'go test -short work'
     printf 'go test work\n' >"$work/all-tests.sh" # The slow tests must ignore these settings too.
     check 'go test work' run_on_laptop "$work" all-tests.sh 'go test work'
-    check 'no command sent a request beyond its own servers' proxy_saw_nothing
+    check 'no command contacted an external server' proxy_saw_nothing
   fi
   stop proxy
 }

@@ -7,23 +7,23 @@ LOCAL_QUEUE=$LOCAL_ENDPOINT/000000000000/claimonce-refunds
 
 ecosystem_localstack() {
   local kind
-  if check 'localstack/README.md: the server that needs Go alone' start_local; then
-    check 'localstack/setup on it' setup_local
-    check 'examples/worker on it: every operation took effect once' local_worker
+  if check 'localstack/README.md: start the pure Go server' start_local; then
+    check 'localstack/setup on the Go server' setup_local
+    check 'examples/worker on the Go server: every operation took effect once' local_worker
   fi
   stop local
   check 'install ministack' need_venv ministack || return
   if check 'start ministack on 4566' start_ministack 4566; then
     check 'localstack/setup creates queue, dead-letter queue and table' setup_local
-    check 'localstack/setup again changes nothing' setup_local
-    check 'localstack/setup names what differs' setup_names_difference
-    check 'make up runs the setup program, and fails with it' make_up
+    check 'rerunning localstack/setup changes nothing' setup_local
+    check 'localstack/setup reports mismatched settings' setup_names_difference
+    check 'make up runs the setup program and fails if setup fails' make_up
     check 'examples/worker over SQS and DynamoDB: every operation took effect once' same_requests first
     for kind in -sns -fifo '-fifo -sns'; do
       # shellcheck disable=SC2086 # word splitting is intended
       check "examples/worker $kind: every operation took effect once" local_worker $kind
     done
-    check 'examples/worker again, same requests: it paid nothing' same_requests again
+    check 'rerunning examples/worker with the same requests pays nothing' same_requests again
     check 'the provider was called once per operation over both runs' \
       cmp "$RUN_DIR/first.journal" "$RUN_DIR/again.journal"
     with_server localstack on_localstack
@@ -31,8 +31,8 @@ ecosystem_localstack() {
   stop ministack
   # The page's commands need both servers. Skip them if either fails to start, to avoid misleading failures.
   if check 'install check-jsonschema' need_venv check-jsonschema && check 'install Kafka' need_kafka &&
-    check 'start the Kafka of the compose file on 9092' start_composed_kafka &&
-    check 'start ministack on 4566 again, empty' start_ministack 4566; then
+    check 'start Kafka on 9092 with the compose settings' start_composed_kafka &&
+    check 'start a fresh ministack on 4566' start_ministack 4566; then
     run_page localstack/README.md
   fi
   stop ministack
@@ -56,7 +56,7 @@ setup_local() {
 setup_names_difference() {
   local output
   if output=$(AWS_ENDPOINT_URL=$LOCAL_ENDPOINT go run ./localstack/setup -max-receive-count 7 2>&1); then
-    printf 'it ended with 0:\n%s\n' "$output"
+    printf 'setup succeeded unexpectedly:\n%s\n' "$output"
     return 1
   fi
   printf '%s\n' "$output"

@@ -19,7 +19,7 @@ terraform_test() {
 terraform_deployment() {
   local port certificate=$RUN_DIR/ministack-tls/server.crt
   check 'install ministack' need_venv ministack || return
-  check 'build the command line' go build -o "$RUN_DIR/claimonce" ./cmd/claimonce || return
+  check 'build the CLI' go build -o "$RUN_DIR/claimonce" ./cmd/claimonce || return
   port=$(free_port)
   if CURL_CA_BUNDLE=$certificate check 'start ministack with IAM and TLS' start_ministack_with_iam "$port"; then
     CLAIMONCE_DEPLOY_ENDPOINT=https://127.0.0.1:$port CLAIMONCE_DEPLOY_LOG=$RUN_DIR/ministack.log \

@@ -4,8 +4,8 @@
 # Each program checks its own results and reports failure through its exit status.
 faults_examples() {
   check 'build both examples' go build -o "$RUN_DIR/" ./examples/checkout ./examples/payout || return
-  check 'a worker that guesses is caught charging twice' checkout_catches
-  check 'one charge for each of 1,000 payments, through 1,000 kills' "$RUN_DIR/checkout" -json
+  check 'a worker that guesses the outcome is caught charging twice' checkout_catches
+  check 'one charge for each of 1,000 payments, despite 1,000 kills' "$RUN_DIR/checkout" -json
   check '500 payouts with crashes, timeouts and declines' "$RUN_DIR/payout" -json -seed "$CLAIMONCE_SEED"
 }
 

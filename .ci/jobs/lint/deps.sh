@@ -9,35 +9,35 @@ FRANZ_GO+='|github.com/(klauspost/compress|pierrec/lz4/v4)'
 FAKE_KAFKA=github.com/twmb/franz-go/pkg/kfake
 
 lint_deps() {
-  check "a worker changes no version of the user's other libraries" worker_keeps_versions
+  check "adding a worker does not upgrade the user's other libraries" worker_keeps_versions
   # shellcheck disable=SC2046 # word splitting is intended
-  check 'the core compiles from the standard library alone' only "$OWN" $(go list ./dedupe/... | grep -v /keys$) \
+  check 'the core depends only on the standard library' only "$OWN" $(go list ./dedupe/... | grep -v /keys$) \
     ./queue ./consumer ./adapters/idemhttp/... ./ops/admin ./ops/compare ./ops/console ./ops/audit ./localstack/awstest
-  check 'SQS and DynamoDB compile only the AWS SDK' only "$AWS_SDK" \
+  check 'SQS and DynamoDB depend only on the AWS SDK' only "$AWS_SDK" \
     ./adapters/sqs ./adapters/onlambda ./ops/admin/sqsadmin ./store/dynamo ./store/s3blob ./ops/audit/dynamoaudit
-  check 'Kafka compiles only franz-go' only "$FRANZ_GO" ./adapters/kafka
-  check 'PostgreSQL compiles only pgx' only 'github.com/jackc|golang.org/x/(sync|text)' \
+  check 'Kafka depends only on franz-go' only "$FRANZ_GO" ./adapters/kafka
+  check 'PostgreSQL depends only on pgx' only 'github.com/jackc|golang.org/x/(sync|text)' \
     ./store/postgres ./store/postgres/pgaudit
-  check 'queue does not compile dedupe' without "$OWN/dedupe" ./queue ./adapters/memqueue
+  check 'queue does not depend on dedupe' without "$OWN/dedupe" ./queue ./adapters/memqueue
   # shellcheck disable=SC2046 # word splitting is intended
-  check 'admin and adapters, but for Lambda, do not compile consumer' without "$OWN/consumer" ./ops/admin/... \
+  check 'admin and adapters, except Lambda, do not depend on consumer' without "$OWN/consumer" ./ops/admin/... \
     $(go list ./adapters/... | grep -v /onlambda$)
   # shellcheck disable=SC2046 # word splitting is intended
-  check 'only tests, examples and the setup command compile the fake Kafka' without '.*/kfake' \
+  check 'only tests, examples and the setup command depend on the fake Kafka' without '.*/kfake' \
     $(go list work | grep -vE "^$OWN/(examples/|localstack/setup\$)")
-  check 'the test suites that users import do not compile go-cmp' without '.*/go-cmp/.*' \
+  check 'the test suites that users import do not depend on go-cmp' without '.*/go-cmp/.*' \
     ./store/storetest ./adapters/adaptertest ./consumer/consumertest ./localstack/localtest
-  check 'consumertest compiles no driver and no test server' without \
+  check 'consumertest does not depend on a driver or a test server' without \
     'github.com/(jackc|aws|twmb)/.*|.*/(awstest|testkit/.*)' ./consumer/consumertest
-  check 'the command line and a worker compile no test server' without '.*/(awstest|kfake)' \
+  check 'the CLI and a worker do not depend on a test server' without '.*/(awstest|kfake)' \
     ./cmd/claimonce ./examples/quickstart
-  check "the README's first command compiles no exporter" only "$AWS_SDK|$FRANZ_GO|$FAKE_KAFKA" ./examples/worker
-  check "telemetry compiles neither OpenTelemetry's SDK nor a client" without \
+  check "the README's first command needs no exporter" only "$AWS_SDK|$FRANZ_GO|$FAKE_KAFKA" ./examples/worker
+  check "telemetry depends on neither OpenTelemetry's SDK nor a client" without \
     '(go.opentelemetry.io/otel/(sdk|exporters)|github.com/(prometheus|aws|twmb))(/.*)?' ./ops/telemetry
   # shellcheck disable=SC2046 # word splitting is intended
-  check "only the command line compiles Lambda's SDK" without 'github.com/aws/aws-sdk-go-v2/service/lambda.*' \
+  check "only the CLI depends on the Lambda SDK" without 'github.com/aws/aws-sdk-go-v2/service/lambda.*' \
     $(go list work | grep -v "^$OWN/cmd/")
-  check 'a program without S3 does not compile it' without 'github.com/aws/aws-sdk-go-v2/service/s3.*' \
+  check 'a program that does not use S3 omits its SDK' without 'github.com/aws/aws-sdk-go-v2/service/s3.*' \
     ./consumer ./adapters/sqs ./store/dynamo ./ops/audit/dynamoaudit
 }
 

@@ -2,21 +2,21 @@
 # shellcheck shell=bash
 
 lint_repo() {
-  check 'only a crash of the race detector earns a second run' python3 .ci/lib/racecrash_test.py
+  check 'only a crash of the race detector triggers a rerun' python3 .ci/lib/racecrash_test.py
   check 'a skipped test or an empty run counts as a failure' python3 -B .ci/lib/tally_test.py
-  check 'lock files name no registry' locks_neutral
+  check 'lock files contain no registry URLs' locks_neutral
   check 'go.work lists every module' modules_listed
   check 'Dependabot watches every module' modules_watched
-  check "the library's go.mod replaces nothing" test -z "$(grep '^replace' go.mod)"
+  check "the library's go.mod has no replace directives" test -z "$(grep '^replace' go.mod)"
   check 'every go.mod and go.sum is tidy' in_each_module tidy
-  check 'modules are what go.sum says' go mod verify
+  check 'downloaded modules match their checksums' go mod verify
   check 'no Go file has over 500 lines, excluding comments' short_files
   check 'tests sleep in fake time only' sleep_in_bubbles
   check 'tests that start processes have a build tag' processes_tagged
   check 'no build constraint hides a test from CI' known_constraints
-  check 'no integration test waits for the tag long' integration_is_not_long
+  check 'no integration test requires the "long" tag' integration_is_not_long
   check '.ci/run and the workflows run every job' jobs_listed
-  check 'relative links in Markdown lead somewhere' python3 .ci/lib/links.py
+  check 'relative links in Markdown are valid' python3 .ci/lib/links.py
   check 'nothing tells users to download the unregistered module path' no_download
   check 'the compose file starts the versions that CI runs' compose_versions
   check "only LocalStack's image gets its token" compose_token
@@ -64,7 +64,7 @@ no_download() { ! git grep -nE '(go (get|install)|git clone) .*github\.com[/]cla
 short_files() {
   local long
   long=$(git grep -c -v '^[[:space:]]*//' -- '*.go' | awk -F : '$2 > 500')
-  [ -z "$long" ] || { printf 'split by subject:\n%s\n' "$long" && return 1; }
+  [ -z "$long" ] || { printf 'split these files by topic:\n%s\n' "$long" && return 1; }
 }
 
 # Tests that sleep must run in a testing/synctest bubble, where sleeping takes no real time.

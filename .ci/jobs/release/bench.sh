@@ -8,16 +8,16 @@ release_bench() {
     check 'bench: golangci-lint' in_bench "$GOLANGCI" run -c ../../.golangci.yml "${BENCH_PACKAGES[@]}"
   fi
   go_test_module 'bench: go test' tests/bench "${BENCH_PACKAGES[@]}"
-  check 'what a message costs has not grown' in_bench timeout 600 go run . check
+  check 'the cost per message has not increased' in_bench timeout 600 go run . check
   check 'scans keep up with a large table, and a comparison of a million lines fits into 500 MiB' make bench-table
-  check 'a short soak finds a planted leak' finds_a_leak
+  check 'a short soak test detects an injected leak' finds_a_leak
 }
 
 # The full soak test (make soak) takes half an hour. This short run only proves that it works and can detect a leak.
 finds_a_leak() {
   local said
   said=$(in_bench timeout 300 go run . soak -for 15s -plant 20000 2>&1) &&
-    { printf 'it passed:\n%s\n' "$said" && return 1; }
+    { printf 'the soak test missed the injected leak:\n%s\n' "$said" && return 1; }
   printf '%s\n' "$said"
   grep -q 'grows with the messages' <<<"$said"
 }

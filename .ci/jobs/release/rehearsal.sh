@@ -11,18 +11,18 @@ PINNED=(./store ./store/dynamo ./store/postgres ./internal/payloadhash ./tests/c
 release_rehearsal() {
   local work
   work=$(mktemp -d "$RUN_DIR/release.XXXXXX")
-  check 'modules download' in_each_module retry go mod download || return
+  check 'download modules' in_each_module retry go mod download || return
   check 'fresh clone, with an empty origin' trial_clone "$work" || return
-  check 'the script rejects a dirty tree, a bad address and a bad version' in_trial "$work" release_rejects
-  check 'a failed tag leaves the repository as it was' in_trial "$work" release_is_whole_or_absent || return
+  check 'the script rejects a dirty tree, a bad module path and a bad version' in_trial "$work" release_rejects
+  check 'a failed tag leaves the repository unchanged' in_trial "$work" release_is_whole_or_absent || return
   check 'the script tags a release, and pushes nothing' in_trial "$work" release_tags || return
-  check 'the old path is gone, and no stored value held it' in_trial "$work" path_is_replaced
+  check 'the old path is gone, and no stored value depends on it' in_trial "$work" path_is_replaced
   check 'the printed command publishes four modules without replace' in_trial "$work" release_publishes || return
   check 'go get of the library, store/postgres and ops/telemetry builds a program' as_user "$work" user_builds
   check "the user gets none of our test servers and tools" as_user "$work" user_gets_no_tools
-  check 'go install builds the command line, which knows its version' as_user "$work" user_installs
+  check 'go install builds a CLI that reports its version' as_user "$work" user_installs
   check 'the repository is tidy and builds after the release' in_trial "$work" still_developable
-  go_test_in 'stored formats and provider keys are the same' "$work/clone" -vet=off "${PINNED[@]}"
+  go_test_in 'stored formats and provider keys are unchanged' "$work/clone" -vet=off "${PINNED[@]}"
 }
 
 trial_clone() { # WORK
@@ -39,8 +39,8 @@ release_rejects() {
   touch forgotten
   expect_rejection 'uncommitted changes' "$TRIAL" "$TRIAL_VERSION"
   rm forgotten
-  expect_rejection 'give the address' "https://$TRIAL" "$TRIAL_VERSION"
-  expect_rejection 'give a version' "$TRIAL" v2.0.0
+  expect_rejection 'the module path must' "https://$TRIAL" "$TRIAL_VERSION"
+  expect_rejection 'the version must' "$TRIAL" v2.0.0
 }
 
 # Make tagging fail by configuring a signing program that always returns an error.
@@ -48,7 +48,7 @@ release_is_whole_or_absent() {
   local before
   before=$(git show-ref)
   git config tag.gpgSign true && git config gpg.program false
-  expect_rejection 'nothing is released' "$TRIAL" "$TRIAL_VERSION"
+  expect_rejection 'nothing was released' "$TRIAL" "$TRIAL_VERSION"
   git config --unset tag.gpgSign
   [ "$(git show-ref)" = "$before" ]
 }

@@ -2,4 +2,4 @@
 # shellcheck shell=bash
 
 # -short skips the long outages and large backlogs, which faults/exhaustive covers.
-test_flow() { go_test 'waits, speed and the bill meet their targets' -tags long -short ./tests/flow; }
+test_flow() { go_test 'latency, throughput and cost meet their targets' -tags long -short ./tests/flow; }

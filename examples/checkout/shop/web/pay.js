@@ -45,7 +45,7 @@ async function request(url, show, options) {
     if (response?.status !== 409) show({ status: 'retrying' }); // 409 means that an earlier request is in progress.
     await sleep(1000 * (response?.retryAfter || 0) + Math.random() * Math.min(250 * 2 ** attempt, 5000));
   }
-  throw new Error('The server does not respond.');
+  throw new Error('The server is not responding.');
 }
 
 async function send(url, options) {

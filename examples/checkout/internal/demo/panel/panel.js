@@ -36,6 +36,6 @@ for (const { id, lastElementChild: button } of parts) {
 }
 new ResizeObserver(() => (frameElement.style.height = `${document.body.offsetHeight + 1}px`)).observe(document.body);
 for (;;) {
-  await refresh().catch(() => write('log', 'The demo does not respond.'));
+  await refresh().catch(() => write('log', 'The demo is not responding.'));
   await new Promise((resolve) => setTimeout(resolve, 300));
 }
