@@ -210,7 +210,7 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 	for name, remedy := range map[string]func(*shop, *string){
 		"redrive": func(s *shop, _ *string) {
 			s.does("redrive --yes "+onSQS, exitRejected)
-			s.wantSays("redrive "+onSQS, "waits for the lookup function of “"+old+"”", "queries the same provider")
+			s.wantSays("redrive "+onSQS, "waiting for the lookup function of “"+old+"”", "queries the same provider")
 			if out := s.does("redrive "+onSQS, 0); strings.Contains(out, "invalid dead letters") {
 				t.Errorf("got %s, but a dead letter that is awaiting a lookup must not be reported as invalid", out)
 			}
