@@ -104,7 +104,7 @@ func (s *Store) Sweep(ctx context.Context) (deleted int, err error) {
 }
 
 // RunSweeper calls [Store.Sweep] immediately and then about once a minute until ctx is done. It logs errors to logger,
-// unless logger is nil.
+// or to [slog.Default] if logger is nil.
 //
 // If expired records are not being deleted, an active store logs a daily warning to its consumer's logger or to
 // [slog.Default].
