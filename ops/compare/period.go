@@ -92,8 +92,8 @@ func (c *statementComparer) straddlesStatementPeriods(e *stepWithStatementLines)
 	return e.endedAt.Add(c.MaxLatency).After(c.To.Add(-back))
 }
 
-// checkPaymentAtPeriodStart records whether an earlier statement may also contain a payment for step e, whose only
-// payment in this statement is paid.
+// checkPaymentAtPeriodStart records whether an earlier statement may also contain a payment for step e. The paid
+// argument is the step's only payment in this statement.
 func (c *statementComparer) checkPaymentAtPeriodStart(e *stepWithStatementLines, paid StatementLine) {
 	old := c.endedBeforePeriod(e)
 	switch {
