@@ -95,11 +95,11 @@ func TestCommonSettingsWorkTogether(t *testing.T) {
 	t.Parallel()
 	cfg := reminderConfig(func(context.Context, Reminder) error { return nil })
 
-	cfg.Workers = 64                           // handlers that run at a time
+	cfg.Workers = 64                           // maximum number of concurrent handlers
 	cfg.MaxAttempts = 10                       // attempts before a message is dead-lettered
-	cfg.Backoff = 5 * time.Second              // the first delay before a retry; it doubles
-	cfg.Timeout = 2 * time.Minute              // for one attempt
-	cfg.DrainTimeout = 10 * time.Second        // for running handlers to finish at shutdown
+	cfg.Backoff = 5 * time.Second              // initial retry delay; doubles with each retry
+	cfg.Timeout = 2 * time.Minute              // time limit for each attempt
+	cfg.DrainTimeout = 10 * time.Second        // time allowed for running handlers to finish at shutdown
 	cfg.Key = consumer.KeyField("/invoice_id") // reads the idempotency key from the body
 
 	m := consumertest.Message("", `{"invoice_id": "invoice-17", "to": "ann@example.com"}`)
